@@ -91,7 +91,9 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         "" => alloy_api().merge(corten_api()),
         // The whole API is also served under the prefix, for clients that only know the URL of the
         // UI.
-        prefix => corten_api().nest(prefix, alloy_api().merge(corten_api())),
+        prefix => corten_api()
+            .nest(prefix, alloy_api().merge(corten_api()))
+            .route(&format!("{prefix}/-/reload"), post(reload_config)),
     };
     routes
         .merge(pages::router(app.clone(), prefix))

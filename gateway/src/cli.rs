@@ -4,6 +4,7 @@
 mod cluster;
 mod collector;
 mod compare;
+mod connection;
 mod convert;
 mod fleet;
 mod ignored;
@@ -28,6 +29,8 @@ pub use self::ottl::OttlOptions;
 pub use self::replay::ReplayOptions;
 pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions, DecommissionOptions};
+pub(crate) use connection::CONNECTION_HEADING;
+pub use connection::ConnectionOptions;
 pub use fleet::{FleetCommand, FleetOptions, FleetWaitOptions};
 pub use queue::{
     DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
@@ -37,7 +40,7 @@ pub use wal::{
     AdoptOptions, DeadLetterFilter, DeadLettersCommand, DeadLettersOptions, ExportOptions,
     WalCommand, WalLocation, WalOptions,
 };
-pub use watch::{GatewayStatusOptions, StatusOptions, TapOptions, TopOptions};
+pub use watch::{GatewayStatusOptions, NodeOptions, StatusOptions, TapOptions, TopOptions};
 
 use crate::{graph::Stability, net::ListenAddress};
 
@@ -71,11 +74,22 @@ impl Cli {
         let program = arguments.first().map(PathBuf::from).unwrap_or_default();
         // clap accepts only static defaults.
         let path = storage::default_path(&program, is_collector).leak();
-        let definition = storage::with_default(command(), path);
+        let mut definition = storage::with_default(command(), path);
 
         let (arguments, mut warnings) = ignored::remove_ignored(arguments);
         let arguments = ignored::remove_run_flags(arguments, &definition);
-        let cli = Self::from_arg_matches(&definition.try_get_matches_from(arguments)?)?;
+        let matches = definition
+            .try_get_matches_from_mut(&arguments)
+            .map_err(|error| {
+                let printable = arguments
+                    .iter()
+                    .map(|argument| connection::hide_credentials(&argument.to_string_lossy()));
+                definition
+                    .try_get_matches_from(printable)
+                    .err()
+                    .unwrap_or(error)
+            })?;
+        let cli = Self::from_arg_matches(&matches)?;
         warnings.extend(collector::check_feature_gates(&cli.command));
         Ok(Self { warnings, ..cli })
     }
@@ -122,6 +136,9 @@ pub enum Command {
     /// Show the health, rates, queues and delivery totals of a running gateway. Exits 1 if a
     /// component or the node is unhealthy; retrying and paused destinations exit 0
     Status(GatewayStatusOptions),
+    /// Reload the configuration of a running gateway. Exits 1 if the new configuration cannot be
+    /// loaded; the previous one then keeps running
+    Reload(NodeOptions),
     /// Show a continuously refreshing view of `corten status`. Press q to quit
     Top(TopOptions),
     /// Stream the data passing through a component of a running gateway

@@ -30,6 +30,7 @@ fn main() -> ExitCode {
         Command::Lsp(options) => corten::commands::lsp(&options),
         Command::Ottl(options) => corten::commands::ottl(&options),
         Command::Status(options) => corten::commands::status(&options),
+        Command::Reload(node) => corten::commands::reload(&node),
         Command::Top(options) => corten::commands::top(&options),
         Command::Tap(options) => corten::commands::tap(&options),
         Command::DeadLetters(options) => corten::commands::live_dead_letters(&options),

@@ -91,7 +91,12 @@ impl AccessPolicy {
         // public path does not make them public.
         let configures_exporter = uri.path().starts_with(EXPORTER_PATHS)
             && uri.query().is_some_and(|query| !query.is_empty());
-        match self.auth.check(uri.path(), headers) {
+        // A filter that protects `/-/reload` also protects its alias under the prefix.
+        let unprefixed = uri.path().strip_prefix(&*self.prefix);
+        let path = unprefixed
+            .filter(|path| *path == "/-/reload")
+            .unwrap_or(uri.path());
+        match self.auth.check(path, headers) {
             AuthDecision::Pass
                 if configures_exporter
                     && self.auth.has_user()

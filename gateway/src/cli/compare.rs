@@ -57,6 +57,9 @@ pub struct CompareOptions {
     /// Allowed difference between counts, in percent
     #[arg(long, default_value_t = 1.0, value_name = "PERCENT")]
     pub tolerance: f64,
+
+    #[command(flatten)]
+    pub connection: super::ConnectionOptions,
 }
 
 fn tenants(text: &str) -> Result<[String; 2], String> {

@@ -42,6 +42,9 @@ pub struct ReplayOptions {
     /// Tenant to send in X-Scope-OrgID
     #[arg(long, value_name = "TENANT")]
     pub tenant: Option<String>,
+
+    #[command(flatten)]
+    pub connection: super::ConnectionOptions,
 }
 
 fn label(text: &str) -> Result<(String, String), String> {

@@ -61,6 +61,7 @@ pub struct WalLocation {
 
 /// `corten wal adopt`
 #[derive(Debug, Args)]
+#[command(mut_group("connection", |group| group.requires("server")))]
 pub struct AdoptOptions {
     #[command(flatten)]
     pub log: WalLocation,
@@ -72,6 +73,9 @@ pub struct AdoptOptions {
     /// URL of the admin server of a running gateway that adopts the data, instead of --storage.path
     #[arg(long, value_name = "URL", conflicts_with = "storage")]
     pub server: Option<String>,
+
+    #[command(flatten)]
+    pub connection: super::ConnectionOptions,
 }
 
 /// `corten wal export`

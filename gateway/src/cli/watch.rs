@@ -7,13 +7,18 @@ use clap::Args;
 /// Selects the node to connect to.
 #[derive(Debug, Args)]
 pub struct NodeOptions {
-    /// URL of the node's admin server
+    /// URL of the node's admin server. Without a scheme, it uses TLS if a TLS option is set
     #[arg(
         long = "server",
-        default_value = "http://127.0.0.1:12345",
+        env = "CORTEN_CLI_SERVER",
+        hide_env_values = true,
+        default_value = "127.0.0.1:12345",
         value_name = "URL"
     )]
     pub server: String,
+
+    #[command(flatten)]
+    pub connection: super::ConnectionOptions,
 }
 
 /// `corten status` and `corten cluster status`

@@ -1,16 +1,23 @@
 //! A client for the admin server of a running gateway.
 
-use std::{future::Future, time::Duration};
+mod environment;
+
+use std::{env, future::Future, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, Request, StatusCode, Uri};
+use http::{Method, Request, StatusCode, Uri, header::AUTHORIZATION};
 use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
+use syntax::Secret;
 
 use super::CommandError;
-use crate::net::{
-    client::{ClientSettings, PooledBody, PooledClient},
-    dial,
+use crate::{
+    cli::{ConnectionOptions, NodeOptions},
+    net::{
+        client::{ClientSettings, NoResponseError, PooledBody, PooledClient},
+        dial::DialSettings,
+        url::UrlCredentials,
+    },
 };
 
 /// Request timeout.
@@ -19,29 +26,61 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of an error response to print.
 const ERROR_BYTES_MAX: usize = 4096;
 
-/// A client for one node's admin server.
-pub(super) struct AdminClient<'s> {
+/// A client for one node's admin server. It uses no proxy and follows no redirect, so the password
+/// only reaches the host in the URL.
+pub(super) struct AdminClient {
     client: PooledClient,
-    server: &'s str,
+    /// The URL, without credentials or a trailing slash.
+    server: String,
+    login: Option<UrlCredentials>,
     timeout: Duration,
 }
 
-impl<'s> AdminClient<'s> {
-    /// Creates a client for this URL without connecting.
-    pub(super) fn at(server: &'s str) -> Self {
+impl AdminClient {
+    /// Creates a client without connecting.
+    ///
+    /// # Errors
+    /// Fails if the URL is invalid, or a certificate or password cannot be read.
+    pub(super) fn new(node: &NodeOptions) -> Result<Self, CommandError> {
+        Self::at(&node.server, &node.connection)
+    }
+
+    /// See [`AdminClient::new`].
+    pub(super) fn at(server: &str, options: &ConnectionOptions) -> Result<Self, CommandError> {
+        let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
+        let connection = environment::resolve_connection(server, options, &variable)?;
+
+        let mut dial = DialSettings::default();
+        if connection.url.scheme_str() == Some("https") {
+            dial.tls = Some(connection.tls.client(&["http/1.1"])?);
+            dial.server_name = Some(connection.tls.server_name).filter(|name| !name.is_empty());
+        }
+        // A resolver with search domains can map `localhost` to another host.
+        if environment::is_loopback(&connection.url) {
+            dial.address_filter = Some(environment::is_loopback_address);
+        }
+
+        let login = match (connection.username, connection.password) {
+            (None, None) => None,
+            (name, password) => Some(UrlCredentials {
+                name: name.unwrap_or_else(|| "admin".to_owned()),
+                password: password.unwrap_or_else(|| Secret::new("")),
+            }),
+        };
         let client = PooledClient::new(ClientSettings {
-            dial: dial::DialSettings::default(),
+            dial,
             idle_per_host: 1,
             idle_timeout: None,
             ping_interval: None,
             ping_timeout: TIMEOUT,
             cookies: false,
         });
-        Self {
+        Ok(Self {
             client,
-            server,
+            server: connection.url.to_string().trim_end_matches('/').to_owned(),
+            login,
             timeout: TIMEOUT,
-        }
+        })
     }
 
     /// Waits for a day instead of seconds, for a request that works through a whole backlog.
@@ -85,7 +124,7 @@ impl<'s> AdminClient<'s> {
     ) -> Result<(StatusCode, Bytes), CommandError> {
         let request = self.request(Method::POST, path)?.map(|_| Full::new(body));
         let response = self.client.send(request, self.timeout).await;
-        let response = response.map_err(|error| self.request_error(&error.to_string()))?;
+        let response = response.map_err(|error| self.connection_error(&error))?;
         Ok((response.status, response.body))
     }
 
@@ -94,7 +133,7 @@ impl<'s> AdminClient<'s> {
             .client
             .send(self.request(method, path)?, self.timeout)
             .await;
-        let response = response.map_err(|error| self.request_error(&error.to_string()))?;
+        let response = response.map_err(|error| self.connection_error(&error))?;
         match response.status {
             StatusCode::OK => serde_json::from_slice(&response.body).map_err(|error| {
                 self.request_error(&format!("the response is not valid JSON: {error}"))
@@ -113,7 +152,7 @@ impl<'s> AdminClient<'s> {
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response
             .map_err(|_| self.request_error(&format!("no response within {TIMEOUT:?}")))?
-            .map_err(|error| self.request_error(&error.to_string()))?;
+            .map_err(|error| self.connection_error(&error))?;
         let (head, body) = response.into_parts();
         if head.status == StatusCode::OK {
             return Ok(body);
@@ -124,16 +163,13 @@ impl<'s> AdminClient<'s> {
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request<Full<Bytes>>, String> {
-        let scheme = if self.server.contains("://") {
-            ""
-        } else {
-            "http://"
-        };
-        let uri = format!("{scheme}{}{path}", self.server.trim_end_matches('/'));
-        let uri: Uri = uri
+        let uri: Uri = format!("{}{path}", self.server)
             .parse()
             .map_err(|error| self.request_error(&format!("{error}")))?;
-        let request = Request::builder().method(method).uri(uri);
+        let mut request = Request::builder().method(method).uri(uri);
+        if let Some(login) = &self.login {
+            request = request.header(AUTHORIZATION, login.basic());
+        }
         let request = request.body(Full::new(Bytes::new()));
         request.map_err(|error| self.request_error(&error.to_string()))
     }
@@ -141,8 +177,16 @@ impl<'s> AdminClient<'s> {
     pub(super) fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
         let body_text = escape_control(String::from_utf8_lossy(body_text).trim());
         let hint = match status {
+            StatusCode::UNAUTHORIZED if self.login.is_some() => {
+                "the login was refused; check --username (default: admin) and --password-file or \
+                 CORTEN_CLI_PASSWORD"
+            }
             StatusCode::UNAUTHORIZED => {
-                "a username and password are required: --server=http://NAME:PASSWORD@HOST"
+                "a username and password are required; set --password-file or CORTEN_CLI_PASSWORD, \
+                 and --username unless it is admin"
+            }
+            status if status.is_redirection() => {
+                "redirects are not followed; set --server to the final URL"
             }
             StatusCode::NOT_FOUND if body_text.is_empty() => {
                 "if --server.http.ui-path-prefix is set, append it to --server"
@@ -152,11 +196,27 @@ impl<'s> AdminClient<'s> {
         self.request_error(&format!("{status}: {hint}"))
     }
 
+    /// Adds the flags that can fix a failed connection.
+    fn connection_error(&self, error: &NoResponseError) -> String {
+        let cause = error.to_string().replace("set ca_file", "set --ca-file");
+        let hint = match error {
+            NoResponseError::Dial(_) if cause.contains("not valid for name") => {
+                "; set --server-name to a name in the certificate"
+            }
+            NoResponseError::Connection { .. } | NoResponseError::Handshake { .. } => {
+                if self.server.starts_with("https:") {
+                    "; if the server requires a client certificate, check --cert-file and --key-file"
+                } else {
+                    "; if the server uses TLS, set --server=https://HOST:PORT"
+                }
+            }
+            _ => "",
+        };
+        self.request_error(&format!("{cause}{hint}"))
+    }
+
     fn request_error(&self, cause: &str) -> String {
-        format!(
-            "request to {} failed: {cause}",
-            without_password(self.server)
-        )
+        format!("request to {} failed: {cause}", self.server)
     }
 }
 
@@ -172,15 +232,6 @@ pub(super) fn block_on<T, E: From<String>>(
         .build()
         .map_err(|error| format!("cannot start the async runtime: {error}"))?;
     runtime.block_on(work)
-}
-
-/// Removes the credentials from a URL so that it can be printed.
-fn without_password(server: &str) -> String {
-    let start = server.find("://").map_or(0, |colon| colon + 3);
-    match server.rfind('@') {
-        Some(at) if at > start => format!("{}{}", &server[..start], &server[at + 1..]),
-        _ => server.to_owned(),
-    }
 }
 
 /// Escapes control characters in untrusted text, which a terminal would otherwise interpret.
@@ -199,17 +250,6 @@ pub(super) fn escape_control(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn credentials_are_removed_from_urls() {
-        for (server, shown) in [
-            ("http://me:pw@host:1/ui", "http://host:1/ui"),
-            ("me:p@w@host:1", "host:1"),
-            ("http://host:1", "http://host:1"),
-        ] {
-            assert_eq!(without_password(server), shown);
-        }
-    }
 
     #[test]
     fn control_characters_are_escaped() {

@@ -28,7 +28,7 @@ pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
         ClusterCommand::Key => print_text(&format!("{}\n", Key::generate().to_text())),
         ClusterCommand::Status(options) => print_status(options),
         ClusterCommand::Forget(node) => {
-            forget_missing(&node.server).map_or_else(fail, |()| ExitCode::SUCCESS)
+            forget_missing(node).map_or_else(fail, |()| ExitCode::SUCCESS)
         }
         ClusterCommand::Decommission(options) => {
             decommission(options).map_or_else(fail, |()| ExitCode::SUCCESS)
@@ -36,8 +36,8 @@ pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     }
 }
 
-fn forget_missing(server: &str) -> Result<(), CommandError> {
-    let response = block_on(AdminClient::at(server).post("/api/v0/cluster/forget"))?;
+fn forget_missing(node: &crate::cli::NodeOptions) -> Result<(), CommandError> {
+    let response = block_on(AdminClient::new(node)?.post("/api/v0/cluster/forget"))?;
     let summary: ForgetSummary = serde_json::from_value(response)
         .map_err(|error| format!("the node's response is invalid: {error}"))?;
     let list = |names: &[String]| match names {
@@ -58,7 +58,11 @@ fn print_text(text: &str) -> ExitCode {
 }
 
 fn print_status(options: &StatusOptions) -> ExitCode {
-    let response = match block_on(AdminClient::at(&options.node.server).get("/api/v0/cluster")) {
+    let response = match block_on(async {
+        AdminClient::new(&options.node)?
+            .get("/api/v0/cluster")
+            .await
+    }) {
         Ok(response) => response,
         Err(reason) => return fail(reason),
     };

@@ -10,11 +10,12 @@ use std::{
 
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
-use support::blocks::http_client::{HttpClient, HttpClientArguments};
+use support::blocks::http_client::HttpClient;
 
 use super::{
     CommandError,
     admin::{block_on, escape_control},
+    connection::backend_client,
     fail, write_out,
 };
 use crate::cli::{CompareOptions, ComparedSignal};
@@ -108,10 +109,7 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
 
 fn build_sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> {
     let side = |url: &str, tenant: Option<&String>, selector: Option<&String>| {
-        let (uri, mut arguments) = HttpClientArguments::default()
-            .at(url)
-            .map_err(|error| format!("{url} {error}"))?;
-        arguments.proxy_from_environment = true;
+        let (uri, client) = backend_client(url, &options.connection)?;
         let mut headers = HeaderMap::new();
         if let Some(tenant) = tenant {
             let tenant = HeaderValue::from_str(tenant);
@@ -126,7 +124,7 @@ fn build_sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandE
                 (None, None, Some(selector)) => selector.clone(),
                 _ => uri.to_string(),
             },
-            client: HttpClient::new(&arguments)?,
+            client,
             url: uri,
             headers,
         })

@@ -34,7 +34,7 @@ pub fn fleet(options: &FleetOptions) -> ExitCode {
 }
 
 async fn fetch_listings(
-    admin: &AdminClient<'_>,
+    admin: &AdminClient,
     group: Option<&str>,
 ) -> Result<Vec<FleetListing>, CommandError> {
     let query = url::form_urlencoded::Serializer::new(String::new())
@@ -55,10 +55,7 @@ async fn fetch_listings(
 }
 
 fn print_status(group: Option<&str>, options: &StatusOptions) -> Result<ExitCode, CommandError> {
-    let listings = block_on(fetch_listings(
-        &AdminClient::at(&options.node.server),
-        group,
-    ))?;
+    let listings = block_on(fetch_listings(&AdminClient::new(&options.node)?, group))?;
     if options.json {
         write_out(&format!("{}\n", serde_json::to_string(&listings)?))?;
     } else {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     batch::Refusal,
-    cli::DecommissionOptions,
+    cli::{ConnectionOptions, DecommissionOptions},
     cluster::{HandoverTimes, PeerError},
     delivery::{HandoffSource, HandoffSummary, HandoffTarget},
 };
@@ -24,7 +24,7 @@ const ADOPT_PATH: &str = "/api/v0/wal/adopt";
 pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandError> {
     let milliseconds = options.timeout.as_millis();
     let path = format!("/api/v0/cluster/decommission?timeout={milliseconds}ms");
-    let admin = AdminClient::at(&options.node.server).without_timeout();
+    let admin = AdminClient::new(&options.node)?.without_timeout();
     let (status, body) = block_on(admin.post_bytes(&path, Bytes::new()))?;
     let summary: HandoffSummary =
         serde_json::from_slice(&body).map_err(|_| admin.status_error(status, &body))?;
@@ -36,9 +36,13 @@ pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandE
 }
 
 /// Sends the queued data of the WAL in `from` to a running gateway.
-pub(super) fn adopt(from: &Path, server: &str) -> Result<Adopted, CommandError> {
+pub(super) fn adopt(
+    from: &Path,
+    server: &str,
+    connection: &ConnectionOptions,
+) -> Result<Adopted, CommandError> {
     block_on(async {
-        let admin = AdminClient::at(server);
+        let admin = AdminClient::at(server, connection)?;
         // An empty chunk checks the address and the login before the source is changed.
         let (status, body) = admin.post_bytes(ADOPT_PATH, Bytes::new()).await?;
         if status != StatusCode::OK {
@@ -87,7 +91,7 @@ fn require_complete(summary: &HandoffSummary) -> Result<(), CommandError> {
     Err(escape_control(&message).into())
 }
 
-impl HandoffTarget for AdminClient<'_> {
+impl HandoffTarget for AdminClient {
     fn nodes(&self) -> Vec<String> {
         vec!["adopting node".to_owned()]
     }

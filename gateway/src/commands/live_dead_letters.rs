@@ -26,7 +26,7 @@ pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
 async fn run_command(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
     let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
-    let admin = AdminClient::at(&filter.filter.node.server).without_timeout();
+    let admin = AdminClient::new(&filter.filter.node)?.without_timeout();
     let selection = selection_query(filter);
     if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
         return Err(
@@ -69,7 +69,7 @@ fn selection_query(filter: &LiveDeadLetterFilter) -> String {
 
 /// Passes each letter to `visit` as it arrives. Every line of the JSON array holds whole letters.
 async fn fetch_letters(
-    admin: &AdminClient<'_>,
+    admin: &AdminClient,
     path: &str,
     mut visit: impl FnMut(Value) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
@@ -96,7 +96,7 @@ fn parse_line(line: &[u8]) -> Result<Vec<Value>, String> {
         .map_err(|error| format!("the list of dead letters is not valid JSON: {error}"))
 }
 
-async fn print_tables(admin: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
+async fn print_tables(admin: &AdminClient, path: &str) -> Result<(), CommandError> {
     let mut letters = Vec::new();
     let add_letter = |letter| {
         if letters.len() == TABLE_ROWS_MAX {

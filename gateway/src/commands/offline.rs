@@ -116,7 +116,7 @@ pub(super) fn repair(options: &WalLocation) -> ExitCode {
 /// Adopts the pending data of another WAL.
 pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
     let adopted = match &options.server {
-        Some(server) => handoff::adopt(&options.from, server),
+        Some(server) => handoff::adopt(&options.from, server, &options.connection),
         None => adopt_offline(options).map_err(CommandError::from),
     };
     let adopted = match adopted {

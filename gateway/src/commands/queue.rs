@@ -86,7 +86,7 @@ fn list_queues(
         "/api/v0/queues?{}",
         filter_query(component, filter, parked.as_slice())
     );
-    let response = block_on(AdminClient::at(&filter.node.server).get(&path))?;
+    let response = block_on(AdminClient::new(&filter.node)?.get(&path))?;
     if json {
         write_out(&format!("{response}\n"))
     } else {
@@ -104,7 +104,7 @@ fn pause_or_resume(
         .append_pair("component", &destination.component)
         .finish();
     let path = format!("/api/v0/queues/{route}?{query}");
-    let response = block_on(AdminClient::at(&destination.node.server).post(&path))?;
+    let response = block_on(AdminClient::new(&destination.node)?.post(&path))?;
     write_out(&format!("{done}: {}\n", format_cell(&response[done])))
 }
 
@@ -122,7 +122,7 @@ fn apply_operation(
         .collect();
     let query = filter_query(Some(&change.component), &change.filter, &more);
 
-    let admin = AdminClient::at(&change.filter.node.server).without_timeout();
+    let admin = AdminClient::new(&change.filter.node)?.without_timeout();
     let response = block_on(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;
     let items: u64 = queues_in(&response)
         .filter_map(|queue| queue["items"].as_u64())

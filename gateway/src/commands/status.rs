@@ -31,9 +31,11 @@ pub(super) fn status_path(cluster: bool) -> &'static str {
 
 /// Prints the status once. Exits 1 if the gateway is unhealthy.
 pub fn status(options: &GatewayStatusOptions) -> ExitCode {
-    let response = match block_on(
-        AdminClient::at(&options.status.node.server).get(status_path(options.cluster)),
-    ) {
+    let response = match block_on(async {
+        AdminClient::new(&options.status.node)?
+            .get(status_path(options.cluster))
+            .await
+    }) {
         Ok(response) => response,
         Err(reason) => return fail(reason),
     };

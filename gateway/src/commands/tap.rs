@@ -31,7 +31,7 @@ pub fn tap(options: &TapOptions) -> ExitCode {
 async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
-    let mut body = AdminClient::at(&options.node.server).open(&path).await?;
+    let mut body = AdminClient::new(&options.node)?.open(&path).await?;
 
     let mut texts = MessageSplitter::default();
     let mut remaining = options.count.unwrap_or(u64::MAX);

@@ -41,7 +41,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
 
 async fn refresh_screen(options: &TopOptions) -> Result<(), super::CommandError> {
     let is_terminal = io::stdout().is_terminal();
-    let admin = AdminClient::at(&options.node.server);
+    let admin = AdminClient::new(&options.node)?;
     loop {
         let status = admin.get(status_path(options.cluster)).await;
         let text = if is_terminal {

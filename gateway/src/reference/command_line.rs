@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, Args, Command};
 
 use super::{MARK, markdown};
 use crate::cli;
@@ -19,6 +19,7 @@ pub(super) fn page() -> String {
     for command in visible_subcommands(&program) {
         write_subcommand(&mut out, "corten", command, 2);
     }
+    write_connection_options(&mut out);
     write_ignored_flags(&mut out);
     let _ = write!(out, "\n{MARK}");
     out
@@ -52,7 +53,28 @@ fn write_subcommand(out: &mut String, before: &str, command: &Command, level: us
 
 fn write_arguments(out: &mut String, command: &Command) {
     let is_visible = |argument: &&Arg| !argument.is_hide_set() && argument.get_id() != "help";
-    let arguments: Vec<&Arg> = command.get_arguments().filter(is_visible).collect();
+    let (shared, own): (Vec<&Arg>, Vec<&Arg>) = command
+        .get_arguments()
+        .filter(is_visible)
+        .partition(|argument| argument.get_help_heading() == Some(cli::CONNECTION_HEADING));
+    write_argument_table(out, &own);
+    if !shared.is_empty() {
+        out.push_str("\nIt also takes the [connection options](#connection-options).\n");
+    }
+}
+
+fn write_connection_options(out: &mut String) {
+    let _ = writeln!(
+        out,
+        "\n## {}\n\nFor an admin server, [variables](topics/http-api.md#command-line-clients) can \
+         replace these flags. `corten compare` applies them to both backends.",
+        cli::CONNECTION_HEADING
+    );
+    let command = cli::ConnectionOptions::augment_args(Command::new("connection"));
+    write_argument_table(out, &Vec::from_iter(command.get_arguments()));
+}
+
+fn write_argument_table(out: &mut String, arguments: &[&Arg]) {
     if arguments.is_empty() {
         return;
     }

@@ -6,4 +6,5 @@ mod blocks;
 mod cluster;
 mod graph;
 mod program;
+mod secured_cli;
 mod storage;

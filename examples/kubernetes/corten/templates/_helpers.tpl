@@ -96,8 +96,8 @@ http {
 {{- end -}}
 
 {{/*
-When a pod hands off its data: "preStop", "sigterm" or empty. The hook reports a failure as an event, but it needs
-plain HTTP and a token that is valid in a URL.
+When a pod hands off its data: "preStop", "sigterm" or empty. The hook reports a failure as an event, but it cannot
+verify a certificate, and older images need a token that is valid in a URL.
 */}}
 {{- define "corten.handoff" -}}
 {{- if and (include "corten.clustered" .) (regexMatch "[1-9]" (.Values.handoffTimeout | default "")) -}}

@@ -57,7 +57,7 @@ async fn watch_canaries(
     revision: &str,
     progress: &mut String,
 ) -> Result<(), CommandError> {
-    let admin = AdminClient::at(&options.node.server);
+    let admin = AdminClient::new(&options.node)?;
     let mut verified_since = None;
     loop {
         // The gateway may be restarting, or may not have loaded the group yet.

@@ -8,7 +8,7 @@ use protos::prometheus::{
     Version,
     messages::v1::{TimeSeries, WriteRequest},
 };
-use support::blocks::http_client::{HttpClient, HttpClientArguments};
+use support::blocks::http_client::HttpClient;
 use tokio::sync::Semaphore;
 use transport::backoff::Backoff;
 
@@ -16,6 +16,7 @@ use super::print_notice;
 use crate::{
     batch::Codec,
     cli::ReplayOptions,
+    commands::connection::backend_client,
     delivery::{
         DeliveryVerdict, Rejection,
         classify::{
@@ -98,11 +99,7 @@ enum SendOutcome {
 
 impl RemoteWriteEndpoint {
     pub(super) fn new(options: &ReplayOptions) -> Result<Self, CommandError> {
-        let named = |cause| format!("{} {cause}", options.url);
-        let (url, mut arguments) = HttpClientArguments::default()
-            .at(&options.url)
-            .map_err(named)?;
-        arguments.proxy_from_environment = true;
+        let (url, client) = backend_client(&options.url, &options.connection)?;
 
         let mut headers = HeaderMap::new();
         for (name, value) in [
@@ -119,7 +116,7 @@ impl RemoteWriteEndpoint {
         }
 
         Ok(Self {
-            client: HttpClient::new(&arguments)?,
+            client,
             url,
             headers,
             free: Semaphore::new(CONCURRENCY),

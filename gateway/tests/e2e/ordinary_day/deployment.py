@@ -31,7 +31,7 @@ def replace_text(path: Path, old: str, new: str) -> None:
 
 
 class CortenNode(Server):
-    """Corten on its own host. `port` is a plain HTTP port on which nginx forwards to its admin server."""
+    """Corten on its own host. `port` is a plain HTTP port on which nginx forwards readiness probes to it."""
 
     def __init__(self, corten: str, host: Host, *arguments: str) -> None:
         self.corten, self.host, self.name = corten, host, host.name
@@ -46,9 +46,9 @@ class CortenNode(Server):
 
     def run_cli(self, *arguments: str) -> Any:
         """Returns the output of a command. Its exit code is not checked, because an unhealthy node causes 1."""
-        server = f"--server=http://ops:{ADMIN_PASSWORD}@127.0.0.1:{self.port}"
-        command = [self.corten, *arguments, "--json", server]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        command = [self.corten, *arguments, "--json", f"--server=https://ops@{self.host.address}:{ADMIN_PORT}"]
+        variables = {"CORTEN_CLI_PASSWORD": ADMIN_PASSWORD, "CORTEN_CLI_CA_FILE": f"{self.host.directory}/tls/ca.crt"}
+        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False, env=variables)
         if not result.stdout:
             raise ConnectionError(f"corten {' '.join(arguments)} failed on {self.name}: {result.stderr.strip()}")
         return json.loads(result.stdout)
