@@ -19,6 +19,7 @@ mod plan;
 mod response;
 mod scenarios;
 mod stage;
+mod sustained_load;
 
 use std::{
     fmt::Debug,

@@ -13,8 +13,9 @@ use parking_lot::{Mutex, MutexGuard};
 use protos::{
     Span, loki,
     otlp::{
-        ExportTraceServiceRequest, Message,
+        ExportLogsServiceRequest, ExportTraceServiceRequest, Message,
         common::v1::{AnyValue, KeyValue, any_value},
+        logs::v1 as logs,
         resource::v1::Resource,
         trace::v1 as trace,
     },
@@ -76,6 +77,7 @@ pub(super) enum BackendProtocol {
     RemoteWrite2,
     OtlpMetrics,
     Loki,
+    OtlpLogs,
     OtlpTraces,
     Pyroscope,
 }
@@ -88,6 +90,8 @@ pub(super) enum FailureMode {
     Status(u16),
     /// One request in three gets this status.
     Flaky(u16),
+    /// One in this many requests gets 503.
+    Rare(usize),
     /// 503 with `Retry-After`.
     RetryAfter,
     /// A proxy's error page with status 400.
@@ -147,6 +151,8 @@ pub(super) struct BackendState {
     /// Items that met an outage with a permanent status, that another writer overtook, or that were
     /// too old when they were generated.
     pub(super) rejected_by_timing: BTreeSet<u32>,
+    /// The seconds that a rate-limited request must wait, in place of the backend's default.
+    pub(super) rate_limit_delay: Option<u64>,
     /// The used part of the rate limit's burst, and when it was computed.
     burst_used: (f64, Instant),
     /// Whether a request has failed with an error that is not known to be permanent.
@@ -158,6 +164,7 @@ pub(super) struct BackendState {
 }
 
 impl BackendProtocol {
+    /// The protocols whose backends have models of their limits and errors.
     pub(super) const ALL: [Self; 6] = [
         Self::RemoteWrite,
         Self::RemoteWrite2,
@@ -171,7 +178,7 @@ impl BackendProtocol {
         match self {
             Self::RemoteWrite | Self::RemoteWrite2 => PayloadFamily::Prometheus,
             Self::Loki => PayloadFamily::Loki,
-            Self::OtlpMetrics | Self::OtlpTraces => PayloadFamily::Otlp,
+            Self::OtlpMetrics | Self::OtlpLogs | Self::OtlpTraces => PayloadFamily::Otlp,
             Self::Pyroscope => PayloadFamily::Pyroscope,
         }
     }
@@ -179,7 +186,7 @@ impl BackendProtocol {
     pub(super) fn signal(self) -> Signal {
         match self {
             Self::RemoteWrite | Self::RemoteWrite2 | Self::OtlpMetrics => Signal::Metrics,
-            Self::Loki => Signal::Logs,
+            Self::Loki | Self::OtlpLogs => Signal::Logs,
             Self::OtlpTraces => Signal::Traces,
             Self::Pyroscope => Signal::Profiles,
         }
@@ -189,11 +196,22 @@ impl BackendProtocol {
         self.signal() == Signal::Metrics
     }
 
-    /// The series, stream or resource of an item. Ten series of spans share a resource.
+    /// The series, stream or resource of an item. Ten series of spans or OTLP logs share a resource.
     pub(super) fn origin(self, item: &SimulatedItem) -> (usize, u32) {
         match self {
-            Self::OtlpTraces => (item.tenant, item.series / 10),
+            Self::OtlpLogs | Self::OtlpTraces => (item.tenant, item.series / 10),
             _ => (item.tenant, item.series),
+        }
+    }
+
+    fn resource(self, item: &SimulatedItem) -> Resource {
+        let name = any_value::Value::StringValue(self.origin(item).1.to_string());
+        let mut attribute = KeyValue::default();
+        "service.name".clone_into(&mut attribute.key);
+        attribute.value = Some(AnyValue { value: Some(name) });
+        Resource {
+            attributes: vec![attribute],
+            ..Default::default()
         }
     }
 
@@ -238,28 +256,37 @@ impl BackendProtocol {
                 }
                 writer.finish().0.into()
             }
+            Self::OtlpLogs => {
+                let resource = |item: &SimulatedItem| logs::ResourceLogs {
+                    resource: Some(self.resource(item)),
+                    scope_logs: vec![logs::ScopeLogs {
+                        log_records: vec![logs::LogRecord {
+                            time_unix_nano: item.time as u64 * 1_000_000,
+                            flags: item.id,
+                            ..Default::default()
+                        }],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                let resource_logs = items.iter().map(resource).collect();
+                ExportLogsServiceRequest { resource_logs }
+                    .encode_to_vec()
+                    .into()
+            }
             Self::OtlpTraces => {
                 let span = |item: &SimulatedItem| trace::Span {
                     trace_id: vec![1; 16],
                     span_id: u64::from(item.id).to_le_bytes().to_vec(),
                     ..Default::default()
                 };
-                let resource = |items: &[SimulatedItem]| {
-                    let name = any_value::Value::StringValue(self.origin(&items[0]).1.to_string());
-                    let mut attribute = KeyValue::default();
-                    "service.name".clone_into(&mut attribute.key);
-                    attribute.value = Some(AnyValue { value: Some(name) });
-                    trace::ResourceSpans {
-                        resource: Some(Resource {
-                            attributes: vec![attribute],
-                            ..Default::default()
-                        }),
-                        scope_spans: vec![trace::ScopeSpans {
-                            spans: items.iter().map(span).collect(),
-                            ..Default::default()
-                        }],
+                let resource = |items: &[SimulatedItem]| trace::ResourceSpans {
+                    resource: Some(self.resource(&items[0])),
+                    scope_spans: vec![trace::ScopeSpans {
+                        spans: items.iter().map(span).collect(),
                         ..Default::default()
-                    }
+                    }],
+                    ..Default::default()
                 };
                 let resources = items.chunk_by(|one, other| self.origin(one) == self.origin(other));
                 let resource_spans = resources.map(resource).collect();
@@ -297,6 +324,11 @@ impl BackendProtocol {
                 .flat_map(|stream| stream.entries())
                 .map(|entry| std::str::from_utf8(entry.line()).unwrap().parse().unwrap())
                 .collect(),
+            Self::OtlpLogs => protos::resources(body)
+                .flat_map(|resource| resource.scopes())
+                .flat_map(|scope| scope.entries())
+                .map(|record| logs::LogRecord::decode(record).unwrap().flags)
+                .collect(),
             Self::OtlpTraces => protos::resources(body)
                 .flat_map(|resource| resource.scopes())
                 .flat_map(|scope| scope.entries())
@@ -322,6 +354,7 @@ impl ModelBackend {
             series_max: behaviour.series_max,
             stored: BTreeMap::new(),
             rejected_by_timing: BTreeSet::new(),
+            rate_limit_delay: None,
             burst_used: (0.0, Instant::now()),
             has_failed: false,
             received: 0,
@@ -372,6 +405,7 @@ impl ModelBackend {
             FailureMode::Status(status) | FailureMode::Flaky(status) => {
                 ModelResponse::new(status, UNKNOWN_ERROR)
             }
+            FailureMode::Rare(_) => ModelResponse::new(503, UNKNOWN_ERROR),
             FailureMode::RetryAfter => {
                 ModelResponse::new(503, UNKNOWN_ERROR).with_header(RETRY_AFTER, 5)
             }
@@ -421,7 +455,10 @@ impl ModelBackend {
             Signal::Profiles => "resource_exhausted: push rate limit (4.0 MiB) exceeded",
         };
         state.has_failed = true;
-        Some(self.retryable(429, message))
+        Some(match state.rate_limit_delay {
+            Some(seconds) => ModelResponse::new(429, message).with_header(RETRY_AFTER, seconds),
+            None => self.retryable(429, message),
+        })
     }
 
     fn is_expired(&self, state: &BackendState, item: &SimulatedItem) -> bool {
@@ -473,6 +510,7 @@ impl ModelBackend {
             FailureMode::StorageDown => !has_poison,
             FailureMode::ShardDown => items.iter().any(|item| item.series % 4 == 0),
             FailureMode::Flaky(_) => clock::random((self.seed, "flaky", ids)) < 1.0 / 3.0,
+            FailureMode::Rare(one_in) => state.received.is_multiple_of(*one_in),
             _ => true,
         });
         if let Some(failure) = outage.or(has_poison.then_some(self.behaviour.on_poison)) {
@@ -536,7 +574,9 @@ impl ModelBackend {
         // How far an item may be behind its series. A repeat of the newest one is always accepted.
         let (window, out_of_order) = match self.protocol {
             BackendProtocol::OtlpTraces | BackendProtocol::Pyroscope => (i64::MAX, ""),
-            BackendProtocol::Loki => (3_600_000, "entry too far behind"),
+            BackendProtocol::Loki | BackendProtocol::OtlpLogs => {
+                (3_600_000, "entry too far behind")
+            }
             _ if is_prometheus => (0, "out of order sample"),
             _ => (0, "rejected (err-mimir-sample-out-of-order)"),
         };

@@ -8,8 +8,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{MINUTE, gateway::SimulatedGateway, plain_sender::PlainSender};
-use crate::delivery::RetryPolicy;
+use super::{MINUTE, backend::BackendState, gateway::SimulatedGateway, plain_sender::PlainSender};
+use crate::delivery::{DeliveryVerdict, RetryPolicy};
 
 /// The lag without any retry. It includes a reload, which waits for the requests of the other
 /// destinations.
@@ -62,8 +62,7 @@ impl LagLimits {
             };
         }
 
-        // One backoff may be in progress, and a probe and a retry follow it.
-        unrelated += 3 * longest_backoff(&settings.retry, u32::MAX);
+        unrelated += backoff_allowance(&state, &settings.retry);
         if let Some((rate, _)) = backend.behaviour.rate_limit {
             unrelated += Duration::from_secs_f64(state.items.len() as f64 / rate);
         }
@@ -73,6 +72,24 @@ impl LagLimits {
             behind_poison: unrelated + PATIENCE + backoffs.sum::<Duration>(),
         }
     }
+}
+
+/// The three longest backoffs that the backend's responses justify: one may be in progress, and a
+/// probe and a retry follow it. A single failure therefore allows only the initial backoff.
+fn backoff_allowance(backend: &BackendState, retry: &RetryPolicy) -> Duration {
+    let verdicts = backend.requests.iter().map(|(_, _, verdict)| verdict);
+    let failures = verdicts.filter(|verdict| **verdict != DeliveryVerdict::Delivered);
+    let mut backoffs: Vec<Duration> = (1..)
+        .zip(failures)
+        .map(|(count, verdict)| match verdict {
+            DeliveryVerdict::Retry { cause, after, .. } if !cause.needs_operator() => {
+                retry.pause(count, 1.0).max(after.unwrap_or_default())
+            }
+            _ => longest_backoff(retry, count),
+        })
+        .collect();
+    backoffs.sort_unstable();
+    backoffs.iter().rev().take(3).sum()
 }
 
 fn longest_backoff(retry: &RetryPolicy, failures: u32) -> Duration {

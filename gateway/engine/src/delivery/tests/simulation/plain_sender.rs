@@ -11,7 +11,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 
 use super::{
     SECOND,
@@ -36,6 +39,8 @@ pub(super) struct PlainSender {
     /// The backend that Corten sends to.
     original: Arc<ModelBackend>,
     retry: RetryPolicy,
+    /// A request occupies a consumer until it is finished, also during its backoffs.
+    consumers: Semaphore,
     queues: Mutex<HashMap<ClientId, VecDeque<Vec<u32>>>>,
     /// When each client first lost a request to a response that an outage may cause too.
     pub(super) ambiguous_drops: Mutex<HashMap<ClientId, Instant>>,
@@ -47,9 +52,16 @@ impl PlainSender {
             backend: original.empty_copy(),
             original: original.clone(),
             retry,
+            consumers: Semaphore::new(Semaphore::MAX_PERMITS),
             queues: Mutex::default(),
             ambiguous_drops: Mutex::default(),
         }
+    }
+
+    /// Makes all clients share this many consumers. Call it before the first request.
+    pub(super) fn limit_consumers(&self, consumers: usize) {
+        self.consumers
+            .forget_permits(Semaphore::MAX_PERMITS - consumers);
     }
 
     pub(super) fn enqueue(self: &Arc<Self>, client: ClientId, request: Vec<u32>) {
@@ -100,7 +112,11 @@ impl PlainSender {
 
     async fn drain(self: Arc<Self>, client: ClientId) {
         let mut failures = 0;
+        let mut consumer = None;
         while let Some(request) = self.oldest(client) {
+            if consumer.is_none() {
+                consumer = Some(self.consumers.acquire().await.unwrap());
+            }
             let outage = self.original.state().outage;
             self.backend.state().outage = outage;
             failures += 1;
@@ -117,6 +133,7 @@ impl PlainSender {
             } else if let Some(queue) = self.queues.lock().get_mut(&client) {
                 queue.pop_front();
                 failures = 0;
+                consumer = None;
             }
         }
     }
@@ -127,13 +144,13 @@ impl PlainSender {
 
     /// The delay before the next attempt, or `None` if the request is finished.
     fn backoff(&self, response: &ModelResponse, failures: u32) -> Option<Duration> {
-        use BackendProtocol::{Loki, OtlpMetrics, OtlpTraces, Pyroscope};
+        use BackendProtocol::{Loki, OtlpLogs, OtlpMetrics, OtlpTraces, Pyroscope};
         let protocol = self.backend.protocol;
         let mut requested = None;
         if let ModelResponse::Http(status, headers, _) = response {
             match (protocol, status) {
                 (_, 429 | 502..=504) => {}
-                (OtlpMetrics | OtlpTraces, _) | (_, ..500) => return None,
+                (OtlpMetrics | OtlpLogs | OtlpTraces, _) | (_, ..500) => return None,
                 _ => {}
             }
             let seconds = headers.get(http::header::RETRY_AFTER);

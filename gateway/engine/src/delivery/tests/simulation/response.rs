@@ -57,7 +57,9 @@ impl ModelResponse {
         let sent = match protocol {
             BackendProtocol::RemoteWrite => Version::V1,
             BackendProtocol::RemoteWrite2 => Version::V2,
-            BackendProtocol::OtlpMetrics | BackendProtocol::OtlpTraces => {
+            BackendProtocol::OtlpMetrics
+            | BackendProtocol::OtlpLogs
+            | BackendProtocol::OtlpTraces => {
                 return classify::http(protocol.signal(), status, &headers, &body);
             }
             BackendProtocol::Loki | BackendProtocol::Pyroscope => {
