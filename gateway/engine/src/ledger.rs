@@ -7,6 +7,7 @@
 //! restart.
 
 mod account;
+mod awaited_members;
 mod destination_totals;
 pub(crate) mod forecast;
 mod history;
@@ -18,7 +19,7 @@ mod relabel;
 mod retryable_failure;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet, btree_map::Entry},
     fmt,
     sync::{Arc, OnceLock},
 };
@@ -115,6 +116,8 @@ struct LedgerState {
     history: LedgerHistory,
     incidents: Mutex<recent::IncidentLog>,
     failures: RetryableFailures,
+    /// By queue name.
+    awaited_members: Mutex<HashMap<String, BTreeSet<String>>>,
     /// The destinations whose queues no component reads.
     without_consumer: Mutex<HashSet<String>>,
     rates: DeliveryRates,

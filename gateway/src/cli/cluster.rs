@@ -112,9 +112,10 @@ pub struct ClusterOptions {
 
     /// How long series that moved to this node wait for the older samples of a member that has
     /// crashed, has stopped or makes no progress, and how long a node in a minority refuses pushed
-    /// metrics. 0s disables both
-    #[arg(long = "cluster.order-timeout", default_value = "2m", value_name = "DURATION", value_parser = duration)]
-    pub order_timeout: Duration,
+    /// metrics. 0s disables both. Default: 30s for an absent member without a backlog while the
+    /// backend works, and 2m otherwise
+    #[arg(long = "cluster.order-timeout", value_name = "DURATION", value_parser = duration)]
+    pub order_timeout: Option<Duration>,
 
     /// Factor for the timeouts that detect stalled disks, peers and processes. For tests on busy
     /// hosts

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
-    cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions},
+    cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions, OrderTimeout},
     net::ListenAddress,
 };
 
@@ -269,7 +269,9 @@ pub(super) fn node_options(
         },
         keys,
         balance_interval: flags.balance_interval,
-        order_timeout: flags.order_timeout,
+        order_timeout: flags
+            .order_timeout
+            .map_or(OrderTimeout::DEFAULT, OrderTimeout::fixed),
     }))
 }
 

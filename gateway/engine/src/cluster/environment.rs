@@ -10,7 +10,9 @@ use futures::future::BoxFuture;
 use ring::{Cluster, EncryptedUdp};
 use tokio::task::JoinSet;
 
-use super::{JoinListing, MinimumSize, PeerAck, PeerError, PeerRequest, rpc::PeerClient};
+use super::{
+    JoinListing, MinimumSize, OrderTimeout, PeerAck, PeerError, PeerRequest, rpc::PeerClient,
+};
 
 pub type NodeClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
@@ -35,7 +37,7 @@ pub struct NodeEnvironment {
     pub cluster_name: String,
     pub minimum_size: MinimumSize,
     pub balance_interval: Duration,
-    pub order_timeout: Duration,
+    pub order_timeout: OrderTimeout,
     pub join_listing: JoinListing,
     pub cluster: Arc<Cluster>,
     /// The source of gossip statistics.

@@ -17,7 +17,7 @@ mod stamp;
 mod tenure;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -27,7 +27,7 @@ pub(crate) use self::{
     stamp::OrderStamp,
     tenure::KeyTenure,
 };
-use super::HandoverTimes;
+use super::{FailingQueues, HandoverTimes};
 use crate::batch::QueueLocation;
 
 /// The inputs that decide which records may be sent.
@@ -37,12 +37,15 @@ pub(crate) struct DeliverySchedule {
     /// The fingerprint of the epoch's ring, unless other members may have used another ring since.
     pub(super) ring: Option<u64>,
     pub(crate) tenure: KeyTenure,
-    /// The backlogs of other members, including those that are absent and still awaited.
-    pub(crate) peer_heads: Vec<QueueHead>,
+    /// The backlogs of other members, including those that are absent and still awaited, each with
+    /// the names of the members that report it.
+    pub(crate) peer_heads: BTreeMap<QueueHead, Vec<String>>,
     /// This node's backlogs, by [`QueueScopes::tenant`].
     pub(crate) local_heads: HashMap<u32, Vec<(QueueLocation, QueueHead)>>,
     /// How long a backlog that makes no progress is awaited.
     pub(crate) order_timeout: Duration,
+    /// Written by the consumers of the queues.
+    pub(crate) failing_queues: FailingQueues,
     pub(crate) handover_times: HandoverTimes,
 }
 
@@ -53,7 +56,7 @@ impl DeliverySchedule {
         let inherited =
             local.filter_map(|(location, head)| location.is_inherited().then_some(head));
         inherited
-            .chain(&self.peer_heads)
+            .chain(self.peer_heads.keys())
             .map(|head| head.epoch)
             .min()
     }

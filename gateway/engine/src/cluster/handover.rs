@@ -36,9 +36,10 @@ pub(super) use self::{
     stall::{StallDetector, StallGate},
 };
 use super::{
-    NodeClock, OrderStamp, OwnershipSnapshot, Quorum,
+    NodeClock, OrderStamp, OrderTimeout, OwnershipSnapshot, Quorum,
     clock_order::{HANDOVERS_FILE, HandoverTimes},
     epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
+    order_timeout::has_metrics_backlog,
     roster::Roster,
     withdrawal::is_withdrawn,
 };
@@ -64,7 +65,7 @@ pub(super) struct Handovers {
     pub(super) wal: wal::Wal,
     pub(super) storage: PathBuf,
     pub(super) clock: NodeClock,
-    pub(super) order_timeout: Duration,
+    pub(super) order_timeout: OrderTimeout,
     pub(super) roster: Arc<Mutex<Roster>>,
     pub(super) owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     pub(super) schedule: watch::Sender<DeliverySchedule>,
@@ -90,6 +91,8 @@ struct HandoverTask {
     skipped_rings: Vec<Ring>,
     /// When the handover in progress ends without an agreement.
     deadline: Option<Instant>,
+    /// When this node next checks whether it has a backlog, which takes a pass over its queues.
+    next_backlog_check: Instant,
 }
 
 impl Handovers {
@@ -117,11 +120,11 @@ impl Handovers {
 
         let view = self.cluster.views().borrow().clone();
         let mut peers = PeerReports::new(saved.members.clone(), self.order_timeout);
-        peers.update(&view);
+        peers.update(&view, false);
         self.schedule.send_modify(|schedule| {
             schedule.epoch = epoch;
             schedule.peer_heads = peers.heads(view.me());
-            schedule.order_timeout = self.order_timeout;
+            schedule.order_timeout = self.order_timeout.long;
             schedule.handover_times = handover_times;
             schedule.tenure.record_release((self.clock)());
         });
@@ -149,6 +152,7 @@ impl Handovers {
             previous_ring,
             skipped_rings: Vec::new(),
             deadline: None,
+            next_backlog_check: Instant::now(),
         };
 
         let (saved, mut unsaved) = watch::channel(saved);
@@ -226,7 +230,7 @@ impl HandoverTask {
         }
         self.leased.retain(|(snapshot, _)| snapshot.is_leased());
 
-        self.peers.update(view);
+        self.update_waits(view, is_stopped);
         let peers = self.peers.running();
         let has_regained_quorum = self.update_roster(view, &peers);
         self.node.schedule.send_modify(|schedule| {
@@ -250,6 +254,25 @@ impl HandoverTask {
             self.allow_routing(view);
         }
         self.report.ring = self.report.ring.filter(|_| !is_stopped);
+    }
+
+    /// Applies the peers' reports and the state of this node's queues to the waits for absent members.
+    fn update_waits(&mut self, view: &View, is_stopped: bool) {
+        let failing = self.node.schedule.borrow().failing_queues.clone();
+        if is_stopped || !failing.is_empty() {
+            self.report.is_caught_up = false;
+        } else if Instant::now() >= self.next_backlog_check {
+            self.next_backlog_check = Instant::now() + IDLE_INTERVAL;
+            self.report.is_caught_up = !has_metrics_backlog(&self.node.wal, (self.node.clock)());
+        }
+
+        let has_outage = failing.has_outage();
+        self.peers.update(view, has_outage);
+        let may_have_backlog = !self.report.is_caught_up || self.peers.may_have_backlog();
+        self.node
+            .roster
+            .lock()
+            .record_delivery(may_have_backlog, has_outage);
     }
 
     /// Begins a handover, unless one is in progress.
@@ -421,6 +444,7 @@ impl HandoverTask {
             .extend(scan.open_epoch.map(QueueHead::open_epoch));
         self.report.clock.set_backlogs(scan);
         self.report.awaited = self.peers.absent_epochs();
+        self.report.set_awaited_names(self.peers.absent_names());
         self.report.replaced = self.peers.replaced_epochs();
     }
 }

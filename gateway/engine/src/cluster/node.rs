@@ -22,8 +22,9 @@ use tokio_util::sync::CancellationToken;
 pub use self::quorum::ForgetSummary;
 use super::{
     ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, HandoverTimes, JoinAddresses,
-    KeyOwnership, KeyTenure, MinimumSize, NodeClock, OrderStamp, OwnershipLease, OwnershipSnapshot,
-    PeerAck, PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery, Workload,
+    KeyOwnership, KeyTenure, MinimumSize, NodeClock, OrderStamp, OrderTimeout, OwnershipLease,
+    OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery,
+    Workload,
     admission::ClusterAdmission,
     audit::{AuditResult, OwnershipAudit},
     events::{MembershipEvents, log_admission, log_changes, log_size},
@@ -80,7 +81,7 @@ pub struct NodeOptions {
     /// The window over which load is measured before heavy keys are pinned. Zero disables pinning.
     pub balance_interval: Duration,
     /// How long series that moved wait for a member that is absent or makes no progress.
-    pub order_timeout: Duration,
+    pub order_timeout: OrderTimeout,
 }
 
 /// This node's handle on its cluster, if it has one. Cheap to clone.

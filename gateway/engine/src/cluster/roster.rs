@@ -8,7 +8,9 @@ use ring::{MEMBERS_MAX, State, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{JoinListing, OrderStamp, withdrawal::is_withdrawn};
+use super::{
+    JoinListing, OrderStamp, OrderTimeout, order_timeout::OrderWait, withdrawal::is_withdrawn,
+};
 
 /// How long a failed member is listed, as a reminder of the data on its disk.
 pub(super) const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
@@ -100,13 +102,17 @@ impl RosterEntry {
 /// The other members that this node knows, and which of them count towards the majority.
 #[derive(Debug)]
 pub(super) struct Roster {
-    order_timeout: Duration,
+    order_timeout: OrderTimeout,
     pub(super) listing: JoinListing,
     members: BTreeMap<String, RosterEntry>,
     /// Until this node has joined, the best quorum of its peers.
     borrowed_quorum: Option<Quorum>,
-    /// The start of the minority from which this node has not rejoined.
-    minority_since: Option<Instant>,
+    /// The minority from which this node has not rejoined.
+    minority: Option<OrderWait>,
+    /// When this node last rejoined from a minority.
+    rejoined_at: Option<Instant>,
+    /// Whether any member may have a backlog, for which one side of a partition would wait longer.
+    may_have_backlog: bool,
     /// Whether this node has regained a quorum that does not use its ring yet.
     is_rejoining: bool,
     forgotten: Vec<String>,
@@ -116,7 +122,7 @@ impl Roster {
     pub(super) fn new(
         saved: SavedRoster,
         listing: JoinListing,
-        order_timeout: Duration,
+        order_timeout: OrderTimeout,
         view: &View,
     ) -> Self {
         let left_role = if listing.includes_self {
@@ -148,7 +154,9 @@ impl Roster {
             members: members.collect(),
             borrowed_quorum: (!saved.has_joined && !listing.is_only_self())
                 .then_some(Quorum::Unjoined),
-            minority_since: None,
+            minority: None,
+            rejoined_at: None,
+            may_have_backlog: true,
             is_rejoining: false,
             forgotten: Vec::new(),
         };
@@ -171,8 +179,22 @@ impl Roster {
 
     /// Whether a majority may be holding samples back for this node.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.minority_since
-            .is_some_and(|since| since.elapsed() < self.order_timeout)
+        self.minority.is_some_and(|wait| wait.is_running())
+    }
+
+    /// A minority that outlasts the long timeout does not count, because it may be all that is left.
+    pub(super) fn was_in_minority_since(&self, start: Instant) -> bool {
+        self.minority
+            .is_some_and(|wait| wait.since.elapsed() < self.order_timeout.long)
+            || self.rejoined_at.is_some_and(|time| time >= start)
+    }
+
+    /// A backlog counts only if it precedes the minority, whose own wait creates one.
+    pub(super) fn record_delivery(&mut self, may_have_backlog: bool, has_outage: bool) {
+        self.may_have_backlog = may_have_backlog;
+        if let Some(wait) = &mut self.minority {
+            wait.extend_if(has_outage);
+        }
     }
 
     /// Applies a view and the reports of the running peers, which older versions lack.
@@ -320,8 +342,8 @@ impl Roster {
             }
 
             let retention = match entry.role {
-                MemberRole::Left => self.order_timeout,
-                _ => self.order_timeout.max(MISSING_RETENTION),
+                MemberRole::Left => self.order_timeout.long,
+                _ => self.order_timeout.long.max(MISSING_RETENTION),
             };
             entry.votes() || !(is_full || entry.is_absent_for(retention))
         });
@@ -367,7 +389,7 @@ impl Roster {
         let wait = if follows_peer || is_majority && self.present_voters() >= VOTERS_MIN {
             Duration::ZERO
         } else if is_majority {
-            self.order_timeout
+            self.order_timeout.long
         } else {
             return;
         };
@@ -381,9 +403,10 @@ impl Roster {
 
     fn track_minority(&mut self) {
         if self.quorum() == Quorum::Minority {
-            self.minority_since.get_or_insert_with(Instant::now);
-        } else if !self.is_rejoining {
-            self.minority_since = None;
+            self.minority
+                .get_or_insert_with(|| OrderWait::start(self.order_timeout, self.may_have_backlog));
+        } else if !self.is_rejoining && self.minority.take().is_some() {
+            self.rejoined_at = Some(Instant::now());
         }
     }
 

@@ -12,6 +12,7 @@
 mod stall;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -30,7 +31,11 @@ use super::{
 };
 use crate::{
     batch::{QueueKey, QueueLocation},
-    cluster::{ClockPosition, ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
+    cluster::{
+        ClockPosition, ClusterNode, FailingQueues, OrderStamp, QueueHead, QueueScopes,
+        unix_milliseconds,
+    },
+    ledger::Ledger,
     services::{OutageLog, Services},
 };
 
@@ -57,6 +62,9 @@ pub(super) struct PairOrder {
 pub(crate) struct RecordOrder {
     cluster: ClusterNode,
     outage_log: OutageLog,
+    ledger: Ledger,
+    /// The queue's name and where it reports failures, if it is ordered across nodes.
+    failing: Option<(String, FailingQueues)>,
     /// `None` if the queue is not ordered across nodes.
     scopes: Option<QueueScopes>,
     /// The scopes of the other names that peers may have for the queue.
@@ -99,6 +107,10 @@ impl RecordOrder {
         (!slot.location.is_parked()).then(|| Self {
             cluster: cluster.clone(),
             outage_log: services.outage_log().clone(),
+            ledger: services.ledger().clone(),
+            failing: scopes
+                .and(cluster.schedule())
+                .map(|schedule| (queue.name().to_owned(), schedule.failing_queues.clone())),
             scopes,
             aliases: aliases.collect(),
             block_scope: scopes.map_or(0, |_| {
@@ -146,6 +158,7 @@ impl RecordOrder {
         let mut is_logged = false;
         loop {
             let blockers = self.blockers(record);
+            let members = self.members_with(&blockers);
             if !self.stalls().update(blockers, self.timeout) {
                 return;
             }
@@ -159,9 +172,11 @@ impl RecordOrder {
             {
                 tracing::info!(
                     queue,
+                    ?members,
                     "waiting for another node or queue to deliver older data"
                 );
             }
+            let _waiting = self.ledger.record_wait(queue, members);
             sleep((started.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
@@ -169,6 +184,7 @@ impl RecordOrder {
     /// Records that the request that starts with this record has left the queue.
     pub(super) fn record_completed(&self, first: &StoredRecord) {
         self.stalls().record_success();
+        self.clear_failure();
         if self.location.is_waiting() {
             self.pair
                 .order
@@ -180,9 +196,26 @@ impl RecordOrder {
     /// Records the latest of this many consecutive failures.
     pub(super) fn record_failure(&self, failures: u32) {
         self.stalls().record_failure(self.timeout);
+        if let Some((queue, failing)) = &self.failing {
+            failing.insert(queue);
+        }
         if failures > 1 && self.location == QueueLocation::First {
             *self.outage_at() = Some(Instant::now());
         }
+    }
+
+    fn clear_failure(&self) {
+        if let Some((queue, failing)) = &self.failing {
+            failing.remove(queue);
+        }
+    }
+
+    /// The other members that have these backlogs.
+    fn members_with(&self, heads: &[QueueHead]) -> BTreeSet<String> {
+        let members = heads
+            .iter()
+            .filter_map(|head| self.cluster.schedule()?.peer_heads.get(head).cloned());
+        members.flatten().collect()
     }
 
     /// During an outage no backlog makes progress, and afterwards its node has a backoff to finish.
@@ -247,7 +280,7 @@ impl RecordOrder {
         };
         schedule
             .peer_heads
-            .iter()
+            .keys()
             .filter(|head| {
                 self.aliases
                     .iter()
@@ -310,5 +343,11 @@ impl RecordOrder {
 
     fn outage_at(&self) -> MutexGuard<'_, Option<Instant>> {
         self.pair.order.outage_at.lock()
+    }
+}
+
+impl Drop for RecordOrder {
+    fn drop(&mut self) {
+        self.clear_failure();
     }
 }

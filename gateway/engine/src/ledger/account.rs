@@ -62,6 +62,8 @@ pub struct QueueBacklog {
     pub last_failure: Option<RetryableFailure>,
     /// The part of the pending data that is parked.
     pub parked: Option<ParkedData>,
+    /// The cluster members whose older samples some of the pending data waits for, sorted.
+    pub waiting_for: Vec<String>,
     /// Whether it has pending data that no component reads.
     pub has_no_consumer: bool,
 }
@@ -148,10 +150,13 @@ impl Ledger {
     pub fn accounts(&self) -> Vec<LedgerAccount> {
         let retiring = self.shared.retiring();
         let mut parked = BTreeMap::new();
+        let mut awaited = BTreeMap::new();
         let queues = self
             .shared
             .queues(&retiring, UnreadData::add_to_totals, |labels, stats| {
                 self.shared.add_parked(&mut parked, labels, stats);
+                self.shared
+                    .add_awaited_members(&mut awaited, labels, &stats.name);
             });
         let rows = self.shared.rows(&queues);
         drop(retiring);
@@ -207,6 +212,7 @@ impl Ledger {
                 account.backlog = Some(QueueBacklog {
                     speed: self.shared.rates.rate_at(now, labels, delivered),
                     parked: parked.remove(labels),
+                    waiting_for: awaited.remove(labels).into_iter().flatten().collect(),
                     ..self.backlog(labels, stats, time_to_full)
                 });
             }
@@ -232,6 +238,7 @@ impl Ledger {
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
             parked: None,
+            waiting_for: Vec::new(),
             has_no_consumer: stats.items > 0
                 && self
                     .shared

@@ -1,23 +1,20 @@
 //! Remembers the last report of each member, so that a crash and a stop are awaited alike.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, HashSet};
 
 use ring::View;
-use tokio::time::Instant;
 
 use super::report::HandoverReport;
 use crate::cluster::{
-    OrderStamp, QueueHead, roster::MISSING_RETENTION, withdrawal::evicted_members,
+    OrderStamp, OrderTimeout, QueueHead, order_timeout::OrderWait, roster::MISSING_RETENTION,
+    withdrawal::evicted_members,
 };
 
 /// The most members that a report lists as awaited, and as replaced.
 const AWAITED_MAX: usize = 8;
 
 pub(super) struct PeerReports {
-    order_timeout: Duration,
+    order_timeout: OrderTimeout,
     members: BTreeMap<String, KnownMember>,
     /// The members from before this node's restart.
     restored: Vec<String>,
@@ -29,7 +26,7 @@ struct KnownMember {
     report: Option<HandoverReport>,
     /// Whether this node has seen it running.
     was_running: bool,
-    absent_since: Option<Instant>,
+    absence: Option<OrderWait>,
     /// The last epoch that began while it was absent and had not stopped.
     replaced_in: Option<u64>,
 }
@@ -43,13 +40,19 @@ impl KnownMember {
         )
     }
 
+    fn may_have_backlog(&self) -> bool {
+        self.report
+            .as_ref()
+            .is_none_or(|report| !report.is_caught_up)
+    }
+
     fn running_report(&self) -> Option<&HandoverReport> {
-        self.report.as_ref().filter(|_| self.absent_since.is_none())
+        self.report.as_ref().filter(|_| self.absence.is_none())
     }
 }
 
 impl PeerReports {
-    pub(super) fn new(restored: Vec<String>, order_timeout: Duration) -> Self {
+    pub(super) fn new(restored: Vec<String>, order_timeout: OrderTimeout) -> Self {
         let members = restored
             .iter()
             .map(|name| (name.clone(), KnownMember::default()))
@@ -61,7 +64,8 @@ impl PeerReports {
         }
     }
 
-    pub(super) fn update(&mut self, view: &View) {
+    /// `has_outage` is whether a backend of this node is down.
+    pub(super) fn update(&mut self, view: &View, has_outage: bool) {
         let evicted = evicted_members(view);
         let mut running = HashSet::new();
         for (name, text, is_running) in view.handovers().filter(|(name, ..)| *name != view.me()) {
@@ -71,20 +75,24 @@ impl PeerReports {
             let known = self.members.entry(name.to_owned()).or_default();
             known.report = Some(report);
             if is_running && !evicted.contains(&name) {
-                known.absent_since = None;
+                known.absence = None;
                 known.was_running = true;
                 running.insert(name);
             }
         }
 
-        let retention = self.order_timeout.max(MISSING_RETENTION);
+        let timeout = self.order_timeout;
+        let retention = timeout.long.max(MISSING_RETENTION);
         self.members.retain(|name, known| {
-            running.contains(name.as_str())
-                || known
-                    .absent_since
-                    .get_or_insert_with(Instant::now)
-                    .elapsed()
-                    < retention
+            if running.contains(name.as_str()) {
+                return true;
+            }
+            let is_long = has_outage || known.may_have_backlog();
+            let wait = known
+                .absence
+                .get_or_insert_with(|| OrderWait::start(timeout, is_long));
+            wait.extend_if(is_long);
+            wait.since.elapsed() < retention
         });
         self.forget_departed(view);
     }
@@ -143,12 +151,21 @@ impl PeerReports {
         lower_bounds.max().unwrap_or_default()
     }
 
-    /// The backlogs that this node's queues wait for.
-    pub(super) fn heads(&self, me: &str) -> Vec<QueueHead> {
-        let mut heads: Vec<QueueHead> = self
-            .awaited()
-            .flat_map(|(_, known)| known.heads())
-            .collect();
+    /// Whether a member that is running or awaited has a backlog, or has not reported otherwise.
+    pub(super) fn may_have_backlog(&self) -> bool {
+        self.awaited().any(|(_, known)| {
+            known.may_have_backlog() && (known.absence.is_none() || !known.heads().is_empty())
+        })
+    }
+
+    /// The backlogs that this node's queues wait for, with the names of their members.
+    pub(super) fn heads(&self, me: &str) -> BTreeMap<QueueHead, Vec<String>> {
+        let mut heads = BTreeMap::<QueueHead, Vec<String>>::new();
+        for (name, known) in self.awaited() {
+            for head in known.heads() {
+                heads.entry(head).or_default().push(name.clone());
+            }
+        }
 
         let seen = self.members.iter().filter(|(_, known)| known.was_running);
         let seen: HashSet<u32> = seen
@@ -156,28 +173,31 @@ impl PeerReports {
             .chain([me])
             .map(OrderStamp::writer_id)
             .collect();
-        for report in self
-            .members
-            .values()
-            .filter_map(KnownMember::running_report)
-        {
-            let unseen = report
-                .awaited
-                .iter()
-                .filter(|(writer, _)| !seen.contains(writer));
-            heads.extend(unseen.map(|(_, epoch)| QueueHead::open_epoch(*epoch)));
+        for (witness, known) in &self.members {
+            let Some(report) = known.running_report() else {
+                continue;
+            };
+            let awaited = report.awaited.iter();
+            for (writer, epoch) in awaited.filter(|(writer, _)| !seen.contains(writer)) {
+                let mut names = report.awaited_names.iter();
+                let name = names.find(|name| OrderStamp::writer_id(name) == *writer);
+                let members = heads.entry(QueueHead::open_epoch(*epoch)).or_default();
+                members.push(name.unwrap_or(witness).clone());
+            }
         }
-
-        heads.sort();
-        heads.dedup();
         heads
+    }
+
+    /// The absent members that this node waits for.
+    pub(super) fn absent_names(&self) -> impl Iterator<Item = &String> {
+        self.awaited()
+            .filter(|(_, known)| known.absence.is_some() && !known.heads().is_empty())
+            .map(|(name, _)| name)
     }
 
     /// The value of [`HandoverReport::awaited`].
     pub(super) fn absent_epochs(&self) -> BTreeMap<u32, u64> {
-        let absent = self
-            .awaited()
-            .filter(|(_, known)| known.absent_since.is_some());
+        let absent = self.awaited().filter(|(_, known)| known.absence.is_some());
         let epochs = absent.filter_map(|(name, known)| {
             Some((
                 OrderStamp::writer_id(name),
@@ -194,7 +214,7 @@ impl PeerReports {
                 .report
                 .as_ref()
                 .is_some_and(|report| report.ring.is_some());
-            if may_route && known.absent_since.is_some() {
+            if may_route && known.absence.is_some() {
                 known.replaced_in = Some(epoch);
             }
         }
@@ -219,10 +239,8 @@ impl PeerReports {
     }
 
     fn awaited(&self) -> impl Iterator<Item = (&String, &KnownMember)> {
-        self.members.iter().filter(|(_, known)| {
-            known
-                .absent_since
-                .is_none_or(|since| since.elapsed() < self.order_timeout)
-        })
+        self.members
+            .iter()
+            .filter(|(_, known)| known.absence.is_none_or(|wait| wait.is_running()))
     }
 }

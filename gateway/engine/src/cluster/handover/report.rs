@@ -4,6 +4,9 @@ use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
 use crate::cluster::{QueueHead, Quorum, clock_order::ClockReport, roster::QuorumReport};
 
+/// This keeps a report within the 4 KiB that members accept.
+const AWAITED_NAMES_BYTES_MAX: usize = 200;
+
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
 /// hexadecimal, with `-` for an absent value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +22,11 @@ pub(super) struct HandoverReport {
     pub(super) heads: Vec<QueueHead>,
     /// The lowest epoch of each absent member that it awaits, by writer ID.
     pub(super) awaited: BTreeMap<u32, u64>,
+    /// The names of some of those members, for nodes that have never seen them.
+    pub(super) awaited_names: Vec<String>,
+    /// Whether it is running, has no backlog of metrics and gets no errors from their backends.
+    /// Older versions never report this.
+    pub(super) is_caught_up: bool,
     /// The last epoch in which it routed without each member that has been absent, by writer ID.
     pub(super) replaced: BTreeMap<u32, u64>,
     /// `None` for a version without a roster.
@@ -32,6 +40,17 @@ impl HandoverReport {
         self.ring.is_none_or(|own| own == ring)
     }
 
+    /// Lists as many of the names as the report has space for.
+    pub(super) fn set_awaited_names<'a>(&mut self, names: impl Iterator<Item = &'a String>) {
+        let mut bytes = 0;
+        let words = names.filter(|name| !name.contains(' '));
+        let fitting = words.take_while(|name| {
+            bytes += " absent=".len() + name.len();
+            bytes <= AWAITED_NAMES_BYTES_MAX
+        });
+        self.awaited_names = fitting.cloned().collect();
+    }
+
     fn read_word(&mut self, word: &str) -> Option<()> {
         let parse_number = |text| u64::from_str_radix(text, 16).ok();
         let parse_entry =
@@ -43,6 +62,8 @@ impl HandoverReport {
             Some(("next", value)) => self.next_epoch = parse_number(value)?,
             Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
             Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
+            Some(("absent", name)) => self.awaited_names.push(name.to_owned()),
+            Some(("caught_up", value)) => self.is_caught_up = value == "1",
             Some(("back", value)) => self.replaced.extend(parse_entry(value.split_once(',')?)),
             Some(("quorum", value)) => {
                 let mut numbers = value.split(',').map(parse_number);
@@ -83,6 +104,12 @@ impl fmt::Display for HandoverReport {
         }
         for (writer, epoch) in &self.awaited {
             write!(formatter, " await={writer:x},{epoch:x}")?;
+        }
+        for name in &self.awaited_names {
+            write!(formatter, " absent={name}")?;
+        }
+        if self.is_caught_up {
+            write!(formatter, " caught_up=1")?;
         }
         for (writer, epoch) in &self.replaced {
             write!(formatter, " back={writer:x},{epoch:x}")?;
@@ -174,6 +201,8 @@ mod tests {
             next_epoch: EPOCH + 1,
             heads: scan.summarize(),
             awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
+            awaited_names: Vec::new(),
+            is_caught_up: true,
             replaced: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
             quorum: Some(QuorumReport {
                 quorum: Quorum::Tie,
@@ -186,6 +215,7 @@ mod tests {
             },
         };
         report.clock.set_backlogs(&scan);
+        report.set_awaited_names(std::iter::repeat_n(&"n".repeat(42), 8));
 
         let text = report.to_string();
         assert!(text.len() < 4000, "{}", text.len());

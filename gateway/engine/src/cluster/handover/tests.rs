@@ -10,7 +10,7 @@ fn new_roster(cluster: &Cluster) -> Arc<Mutex<Roster>> {
     let roster = Roster::new(
         SavedRoster::default(),
         JoinListing::ONLY_SELF,
-        Duration::from_secs(120),
+        OrderTimeout::DEFAULT,
         &view,
     );
     Arc::new(Mutex::new(roster))
@@ -59,7 +59,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
         wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
         storage: directory.path().to_owned(),
         clock: Arc::new(std::time::SystemTime::now),
-        order_timeout: Duration::from_secs(120),
+        order_timeout: OrderTimeout::DEFAULT,
         owners: watch::channel(Arc::new(alone.clone())).1,
         schedule: watch::Sender::default(),
         stopped: CancellationToken::new(),
@@ -125,7 +125,7 @@ impl HandoverFixture {
             wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
             storage: directory.path().to_owned(),
             clock: Arc::new(std::time::SystemTime::now),
-            order_timeout: Duration::from_secs(120),
+            order_timeout: OrderTimeout::DEFAULT,
             owners: owners.subscribe(),
             schedule: schedule.clone(),
             stopped: CancellationToken::new(),
@@ -191,8 +191,11 @@ async fn node_stays_cut_off_until_a_majority_uses_its_ring() {
     assert_eq!(node.roster.lock().quorum(), Quorum::Majority);
     assert!(node.roster.lock().is_cut_off());
 
+    let scrape_started = Instant::now();
     publish_report(&node.peer, "ab", "epoch=3 next=3").await;
     assert!(!node.roster.lock().is_cut_off());
+    assert!(node.roster.lock().was_in_minority_since(scrape_started));
+    assert!(!node.roster.lock().was_in_minority_since(Instant::now()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,6 +211,51 @@ async fn keys_count_as_moved_once_a_peer_reports_having_replaced_this_node() {
 
     sleep(2 * AGREEMENT_TIMEOUT).await;
     assert_eq!(node.owned_since(), owned_since, "it rejoins only once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up() {
+    const OLDER_VERSION: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0";
+    const CAUGHT_UP: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0 caught_up=1";
+
+    for (words, outage, expected) in [
+        (CAUGHT_UP, 0..0, 30),
+        (CAUGHT_UP, 15..17, 30),
+        (CAUGHT_UP, 50..70, 30),
+        (CAUGHT_UP, 15..25, 120),
+        (OLDER_VERSION, 0..0, 120),
+    ] {
+        let node = HandoverFixture::start().await;
+        let third = join_cluster("c", 3, &node.transport).await;
+        third.set_state(State::Active).await;
+        publish_report(&third, "ab", words).await;
+        publish_report(&node.peer, "ab", words).await;
+        tokio::join!(node.peer.stop(), third.stop());
+
+        let failing = node.schedule.borrow().failing_queues.clone();
+        let (mut waited, mut refused, mut discarded) = (0, 0, 0);
+        for second in 0..140 {
+            if outage.contains(&second) {
+                failing.insert("queue");
+            } else {
+                failing.remove("queue");
+            }
+            sleep(Duration::from_secs(1)).await;
+            let roster = node.roster.lock();
+            waited += u64::from(!node.schedule.borrow().peer_heads.is_empty());
+            refused += u64::from(roster.is_cut_off());
+            discarded += u64::from(roster.was_in_minority_since(Instant::now()));
+        }
+        assert!(
+            (expected..expected + 15).contains(&waited),
+            "{words}, {outage:?}: {waited}"
+        );
+        assert!(
+            refused.abs_diff(expected) <= 1,
+            "{words}, {outage:?}: {refused}"
+        );
+        assert!(discarded.abs_diff(120) <= 1, "{discarded}");
+    }
 }
 
 /// Versions without a roster depend on this word after a stall.

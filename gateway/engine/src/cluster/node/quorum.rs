@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::ClusterNode;
 use crate::{
@@ -40,6 +41,16 @@ impl ClusterNode {
     pub(crate) fn is_cut_off(&self) -> bool {
         let node = self.node.as_ref();
         node.is_some_and(|node| node.shared.roster.lock().is_cut_off())
+    }
+
+    /// Whether a majority may have done this node's work at some time since `start`, because this
+    /// node was cut off or stalled.
+    pub fn may_be_replaced_since(&self, start: Instant) -> bool {
+        self.node.as_ref().is_some_and(|node| {
+            let roster = node.shared.roster.lock();
+            roster.was_in_minority_since(start)
+                || roster.known_members() > 1 && !node.stall_gate.is_open()
+        })
     }
 
     /// The number of members that are running or may return, including this node.

@@ -43,7 +43,7 @@ async fn start_node(directory: &Path, disk: MockDisk) -> (ClusterNode, Arc<Clust
         cluster_name: "test".to_owned(),
         minimum_size: MinimumSize::default(),
         balance_interval: Duration::ZERO,
-        order_timeout: WAIT,
+        order_timeout: OrderTimeout::fixed(WAIT),
         join_listing: JoinListing::ONLY_SELF,
         cluster: cluster.clone(),
         transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),

@@ -33,8 +33,8 @@ use self::{
     node::NodeProcess,
 };
 
-/// The default of `--cluster.order-timeout`.
-const ORDER_TIMEOUT: u64 = 120;
+/// The longest wait for an absent member, in seconds.
+const ORDER_TIMEOUT: u64 = engine::cluster::OrderTimeout::DEFAULT.long.as_secs();
 
 /// The time from a regained quorum to the first aggregates.
 const RECOVERY: u64 = 45;

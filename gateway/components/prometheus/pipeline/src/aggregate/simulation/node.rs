@@ -16,7 +16,7 @@ use support::{clock, testing::decode};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{ORDER_TIMEOUT, OrderedBackend, WALS, network::Host};
+use super::{OrderedBackend, WALS, network::Host};
 use crate::{
     MetricsReceiver,
     aggregate::{Arguments, Component},
@@ -190,7 +190,7 @@ async fn join_cluster(host: &Host, services: &Services, storage: &Path) -> Arc<C
         cluster_name: String::new(),
         minimum_size: MinimumSize::default(),
         balance_interval: Duration::ZERO,
-        order_timeout: Duration::from_secs(ORDER_TIMEOUT),
+        order_timeout: engine::cluster::OrderTimeout::DEFAULT,
         join_listing,
         cluster: cluster.clone(),
         transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),
