@@ -90,6 +90,8 @@ pub struct ScrapeCollector {
     pub(super) is_up: bool,
     /// Whether the current scrape was forwarded before its result was reported.
     pub(super) is_forwarded: bool,
+    /// Whether the current scrape has failed, and neither `up` nor staleness markers are forwarded.
+    pub(super) is_discarded: bool,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -164,6 +166,7 @@ impl ScrapeCollector {
             memory: TargetMemory::default(),
             is_up: false,
             is_forwarded: false,
+            is_discarded: false,
             scrape: 0,
             good: 0,
             time: 0,
@@ -262,6 +265,7 @@ impl ScrapeCollector {
         self.native = None;
         self.starts.waiting.clear();
         self.is_forwarded = false;
+        self.is_discarded = false;
         self.is_up = false;
         self.samples.reset(&mut self.cache, time);
     }
@@ -660,8 +664,10 @@ impl ScrapeCollector {
     /// Records which series are active, and frees the samples. This is the last call of a scrape.
     pub(super) fn finish(&mut self) {
         self.samples.reset(&mut self.cache, self.time);
-        for entry in self.cache.entries_mut() {
-            entry.live = self.is_up && entry.seen == self.scrape && !entry.stamped;
+        if !self.is_discarded {
+            for entry in self.cache.entries_mut() {
+                entry.live = self.is_up && entry.seen == self.scrape && !entry.stamped;
+            }
         }
 
         if self.is_up {

@@ -191,6 +191,11 @@ impl JobContext {
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
         let result = result.and_then(|()| collector.succeed());
+        // The failure may be this node's own, and would displace the majority's successful scrape.
+        collector.is_discarded = result.is_err()
+            && self.is_sharded
+            && !target.is_host_local()
+            && self.ctx.services().cluster().may_be_replaced_since(started);
 
         let counts = self.add_report(target, collector, &result, started.elapsed());
         self.metrics.count(&counts, result.as_ref().err());

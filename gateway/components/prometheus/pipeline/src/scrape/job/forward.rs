@@ -79,7 +79,7 @@ impl JobContext {
         max_wait: Duration,
         stop: &CancellationToken,
     ) -> u64 {
-        let plans = if collector.is_forwarded {
+        let plans = if collector.is_forwarded || collector.is_discarded {
             Vec::new()
         } else {
             self.plan_batches(collector)
