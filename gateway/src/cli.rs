@@ -267,7 +267,8 @@ pub struct RunOptions {
 
     /// How long to keep delivering queued data during shutdown, such as 2m. Shutdown ends as soon as
     /// nothing is queued, and undelivered data stays in the WAL. 0s does not flush or wait. Default:
-    /// 20s, without waiting for a destination that has delivered nothing for 8s (5s in a cluster)
+    /// 20s (12s before the default handoff to other cluster members), without waiting for a
+    /// destination that has delivered nothing for 8s (5s in a cluster)
     #[arg(long = "storage.drain-timeout", value_name = "DURATION", value_parser = duration)]
     pub drain_timeout: Option<Duration>,
 

@@ -332,6 +332,13 @@ fn handoff_uses_either_the_hook_or_the_flag() {
             .arguments()
             .contains(&"--cluster.handoff-timeout=4m");
         assert_eq!(
+            release
+                .arguments()
+                .contains(&"--cluster.handoff-timeout=0s"),
+            values["handoffTimeout"] == "0s",
+            "{values}"
+        );
+        assert_eq!(
             (hook.contains("decommission"), has_flag),
             expected,
             "{values}"

@@ -49,7 +49,8 @@ pub use destination::{Destination, ExportRequest, SendFuture, admit};
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
-    HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, InboxError, hand_off_to_peers,
+    HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, InboxError,
+    hand_off_to_peers,
 };
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,

@@ -2,8 +2,17 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use tokio::time::Instant;
+
 use super::App;
-use crate::delivery::{HandoffInbox, HandoffSummary, hand_off_to_peers};
+use crate::delivery::{HandoffInbox, HandoffPurpose, HandoffSummary, hand_off_to_peers};
+
+/// When the default handoff ends, counted from the stop signal. Gossip then takes four more seconds
+/// of the 30 that Kubernetes grants by default.
+const HANDOFF_DEADLINE: Duration = Duration::from_secs(24);
+
+/// The default drain timeout while other members stay. A slow backend must leave time for the handoff.
+const DRAIN_BEFORE_HANDOFF: Duration = Duration::from_secs(12);
 
 /// Why a decommission did not start. The node is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -42,31 +51,39 @@ impl App {
 
         let mut has_stopped = self.components_stopped.lock().await;
         tracing::info!("decommissioning: undelivered data is handed off to other cluster members");
-        self.stop_components(&mut has_stopped).await;
+        self.stop_components(&mut has_stopped, None).await;
         let (summary, ()) = tokio::join!(
-            hand_off_to_peers(&self.services, timeout),
+            hand_off_to_peers(&self.services, HandoffPurpose::Decommission, timeout),
             self.services.tenants().hand_off_usage(cluster)
         );
 
-        for (component, error) in &summary.errors {
-            tracing::error!(
-                component,
-                "failed to hand off queued data; it stays in the WAL: {error}"
-            );
-        }
-        tracing::info!(
-            items = summary.items,
-            remaining_items = summary.remaining_items,
-            "handoff ended"
-        );
+        log_handoff(&summary);
         Ok(summary)
+    }
+
+    /// Stops the components, and hands undelivered data to the members that stay, as far as a
+    /// shutdown of 30 seconds allows. `drain_timeout` is the one that the operator has set.
+    pub async fn stop_and_hand_off(&self, drain_timeout: Option<Duration>) {
+        let deadline = Instant::now() + HANDOFF_DEADLINE;
+        let mut has_stopped = self.components_stopped.lock().await;
+        let drain_max = drain_timeout.is_none().then_some(DRAIN_BEFORE_HANDOFF);
+        self.stop_components(&mut has_stopped, drain_max).await;
+
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        if timeout.is_zero() || self.services.cluster().active_peers().is_empty() {
+            return;
+        }
+        let summary = hand_off_to_peers(&self.services, HandoffPurpose::Shutdown, timeout).await;
+        if summary != HandoffSummary::default() {
+            log_handoff(&summary);
+        }
     }
 
     /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL. A
     /// decommission in progress finishes first.
     pub async fn drain(&self) {
         let mut has_stopped = self.components_stopped.lock().await;
-        self.stop_components(&mut has_stopped).await;
+        self.stop_components(&mut has_stopped, None).await;
         self.services.cluster().stop().await;
         if let Some(storage) = self.services.storage() {
             self.services.tenants().save_usage(storage).await;
@@ -75,7 +92,8 @@ impl App {
         let _ = engine::task::run_blocking(move || wal.close()).await;
     }
 
-    async fn stop_components(&self, has_stopped: &mut bool) {
+    /// `drain_max` applies only if another member stays.
+    async fn stop_components(&self, has_stopped: &mut bool, drain_max: Option<Duration>) {
         if std::mem::replace(has_stopped, true) {
             return;
         }
@@ -93,6 +111,26 @@ impl App {
         self.services.tenants().seal();
         self.services.remote_graph().close().await;
         self.services.listeners().close();
-        tokio::join!(self.engine.stop(), self.remote.stop());
+        let drain_max = drain_max
+            .filter(|_| !self.services.cluster().active_peers().is_empty())
+            .unwrap_or(Duration::MAX);
+        tokio::join!(
+            self.engine.stop_draining_at_most(drain_max),
+            self.remote.stop_draining_at_most(drain_max)
+        );
     }
+}
+
+fn log_handoff(summary: &HandoffSummary) {
+    for (component, error) in &summary.errors {
+        tracing::error!(
+            component,
+            "failed to hand off queued data; it stays in the WAL: {error}"
+        );
+    }
+    tracing::info!(
+        items = summary.items,
+        remaining_items = summary.remaining_items,
+        "handoff ended"
+    );
 }

@@ -128,14 +128,14 @@ pub struct ClusterOptions {
     pub timeout_scale: std::num::NonZeroU8,
 
     /// How long a shutdown may take to hand the data that remains after the drain to other members.
-    /// With 0s, that data stays in the WAL until the next start
+    /// With 0s, that data stays in the WAL until the next start. Default: as long as a shutdown of
+    /// 30s allows, or 0s with --storage.drain-timeout=0s
     #[arg(
         long = "cluster.handoff-timeout",
-        default_value = "0s",
         value_name = "DURATION",
         value_parser = duration
     )]
-    pub handoff_timeout: Duration,
+    pub handoff_timeout: Option<Duration>,
 
     /// File with the cluster keys, one per line. The first key encrypts gossip, and all keys can
     /// decrypt it. The file is reloaded when it changes. Generate a key with `corten cluster key`

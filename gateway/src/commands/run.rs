@@ -49,6 +49,9 @@ const DRAIN_STALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// The same in a cluster, where leaving adds three seconds to every shutdown.
 const CLUSTER_DRAIN_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The most that the default handoff adds to a shutdown.
+const DEFAULT_HANDOFF_MAX: Duration = Duration::from_secs(30);
+
 /// How long shutdown waits for threads that are blocked on disk I/O.
 const THREADS_GRACE: Duration = Duration::from_secs(1);
 
@@ -236,16 +239,25 @@ async fn serve_until_stopped(
     } else {
         tracing::info!("stopping: refusing new data; delivering queued data for up to {drain:?}")
     }
-    let handoff = options.cluster.handoff_timeout;
+    // A drain timeout of zero requests an immediate shutdown.
+    let skips_handoff = drain.is_zero() || !app.services().cluster().is_clustered();
+    let handoff = options
+        .cluster
+        .handoff_timeout
+        .or(skips_handoff.then_some(Duration::ZERO));
     let deadline = options
         .shutdown_deadline
         .saturating_add(drain)
-        .saturating_add(handoff);
+        .saturating_add(handoff.unwrap_or(DEFAULT_HANDOFF_MAX));
     let stop = Box::pin(async {
-        if !handoff.is_zero()
-            && let Err(error) = app.decommission(handoff).await
-        {
-            tracing::warn!("skipping the handoff (--cluster.handoff-timeout): {error}");
+        match handoff {
+            None => app.stop_and_hand_off(options.drain_timeout).await,
+            Some(Duration::ZERO) => {}
+            Some(timeout) => {
+                if let Err(error) = app.decommission(timeout).await {
+                    tracing::warn!("skipping the handoff (--cluster.handoff-timeout): {error}");
+                }
+            }
         }
         app.drain().await;
     });

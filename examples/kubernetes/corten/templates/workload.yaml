@@ -111,6 +111,8 @@ spec:
             - --cluster.key-file=/etc/corten/cluster/key
             {{- if eq (include "corten.handoff" .) "sigterm" }}
             - --cluster.handoff-timeout={{ .Values.handoffTimeout }}
+            {{- else if and .Values.handoffTimeout (not (include "corten.handoff" .)) }}
+            - --cluster.handoff-timeout=0s
             {{- end }}
             {{- if .Values.waitForSize }}
             - --cluster.wait-for-size={{ .Values.waitForSize }}

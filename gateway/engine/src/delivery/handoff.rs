@@ -17,5 +17,5 @@ mod wire;
 
 pub use inbox::{HandoffInbox, InboxError};
 pub use peers::hand_off_to_peers;
-pub use source::{HandoffSource, HandoffSummary, HandoffTarget};
+pub use source::{HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget};
 pub(super) use wire::EndpointReference;

@@ -246,12 +246,19 @@ impl Engine {
     /// that a reload removed.
     #[boxed]
     pub async fn stop(&self) {
+        self.stop_draining_at_most(Duration::MAX).await;
+    }
+
+    /// Like [`Engine::stop`], with an upper limit on the drain timeout.
+    #[boxed]
+    pub async fn stop_draining_at_most(&self, drain_max: Duration) {
+        let timeout = self.drain_timeout.min(drain_max);
         // Sources still write to the shared log after its block has stopped.
         let _shared_log = self.services.shared_log().get();
         let started_at = Instant::now();
         self.services.shutdown().begin(DrainLimits {
             started_at,
-            timeout: self.drain_timeout,
+            timeout,
             stall_timeout: self.stall_timeout,
         });
         let EngineState {
@@ -275,7 +282,7 @@ impl Engine {
                 if removed.contains(&id) {
                     self.flush_removed(&id).await;
                 }
-                self.drain(&id, started_at).await;
+                self.drain(&id, started_at, timeout).await;
                 node.stop(self.stop_deadline).await;
                 drop(turn);
             });
@@ -293,10 +300,10 @@ impl Engine {
     }
 
     /// Waits until a component's queues are empty, apart from paused ones, or its drain timeout ends.
-    async fn drain(&self, component: &str, started_at: Instant) {
+    async fn drain(&self, component: &str, started_at: Instant, timeout: Duration) {
         let (timeout, stall_timeout) = match self.services.shutdown().timeout_of(component) {
             Some(timeout) => (timeout, None),
-            None => (self.drain_timeout, self.stall_timeout),
+            None => (timeout, self.stall_timeout),
         };
         let paused = self.services.ledger().paused_queues();
         let mut lowest_pending = u64::MAX;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{HandoffSource, HandoffSummary, HandoffTarget, wire::HANDLER};
+use super::{HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, wire::HANDLER};
 use crate::{
     batch::{RequestMetadata, Tenant},
     boxed,
@@ -15,11 +15,15 @@ use crate::{
 
 /// Hands off the WAL of a node that has left the ring and stopped its components.
 #[boxed]
-pub async fn hand_off_to_peers(services: &Services, timeout: Duration) -> HandoffSummary {
+pub async fn hand_off_to_peers(
+    services: &Services,
+    purpose: HandoffPurpose,
+    timeout: Duration,
+) -> HandoffSummary {
     let cluster = services.cluster();
     cluster.set_handing_off(true);
     let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
-    let summary = source.run(timeout).await;
+    let summary = source.with_purpose(purpose).run(timeout).await;
     if summary.records > 0 {
         tokio::time::sleep(HANDOFF_OVERLAP).await;
     }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::wire::{EndpointReference, HandoffChunk, HandoffRecord};
 use crate::{
-    batch::{QueueKey, QueueLocation, dead_letters_of},
+    batch::{QueueKey, QueueLocation, Signal, dead_letters_of},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
 };
@@ -36,6 +36,9 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a handoff continues while no node accepts any data.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The same for [`HandoffPurpose::Shutdown`].
+const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The WAL counter with a random number that distinguishes this WAL's queues from those of others.
@@ -51,6 +54,16 @@ pub trait HandoffTarget: Sync {
 
     /// Passes a chunk to a node's [`HandoffInbox`](super::HandoffInbox).
     fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>>;
+}
+
+/// Why a WAL is handed off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoffPurpose {
+    /// The disk will be deleted, so all data moves, and the handoff waits for nodes that restart.
+    Decommission,
+    /// The node may restart, or the whole cluster may be stopping. The handoff waits for no absent
+    /// node, and dead letters stay, so that they do not slow down every restart.
+    Shutdown,
 }
 
 /// The outcome of a handoff.
@@ -85,6 +98,7 @@ pub struct HandoffSource<'a> {
     wal: &'a wal::Wal,
     handovers: HandoverTimes,
     target: &'a dyn HandoffTarget,
+    purpose: HandoffPurpose,
     /// By destination.
     endpoints: HashMap<String, Option<EndpointReference>>,
     /// The nodes that are skipped until the next pass over the queues.
@@ -99,10 +113,15 @@ impl<'a> HandoffSource<'a> {
             wal,
             handovers,
             target,
+            purpose: HandoffPurpose::Decommission,
             endpoints: HashMap::new(),
             unreachable: HashSet::new(),
             summary: HandoffSummary::default(),
         }
+    }
+
+    pub(super) fn with_purpose(self, purpose: HandoffPurpose) -> Self {
+        Self { purpose, ..self }
     }
 
     /// Runs until the WAL is empty, the handoff stalls or `limit` has passed. Data that no node has
@@ -125,18 +144,22 @@ impl<'a> HandoffSource<'a> {
         self.summary
     }
 
-    /// The queues with data, sorted by destination. Journals refer to positions in this WAL, so they
-    /// stay behind.
+    /// The queues with data, sorted by destination. Metrics are first, because other nodes wait for
+    /// those that remain. Journals refer to positions in this WAL, so they stay behind.
     fn pending(&self) -> Vec<(String, wal::QueueStats)> {
         let queues = self.wal.iter_queues().filter(|stats| stats.records > 0);
         let queues = queues.filter_map(|stats| {
-            let owner = || QueueKey::parse(&stats.name).map(|(owner, _)| owner);
-            let destination = dead_letters_of(&stats.name).or_else(owner)?.to_owned();
+            let destination = match dead_letters_of(&stats.name) {
+                Some(_) if self.purpose == HandoffPurpose::Shutdown => return None,
+                Some(destination) => destination.to_owned(),
+                None => QueueKey::parse(&stats.name)?.0.to_owned(),
+            };
             Some((destination, stats))
         });
         let mut queues: Vec<_> = queues.collect();
         queues.sort_by_cached_key(|(destination, stats)| {
             (
+                QueueKey::parse(&stats.name).is_none_or(|(_, key)| key.signal != Signal::Metrics),
                 destination.clone(),
                 Reverse(QueueLocation::from_queue_name(&stats.name).depth()),
                 stats.oldest,
@@ -146,6 +169,9 @@ impl<'a> HandoffSource<'a> {
     }
 
     async fn transfer_all(&mut self) -> Result<(), wal::Error> {
+        if self.pending().is_empty() {
+            return Ok(());
+        }
         let identity = self.wal.open_counter(IDENTITY)?;
         if identity.get() == 0 {
             identity.add(rand::random());
@@ -166,11 +192,25 @@ impl<'a> HandoffSource<'a> {
             if self.summary.records > records {
                 last_progress = Instant::now();
             }
-            if self.pending().is_empty() || last_progress.elapsed() >= STALL_TIMEOUT {
+            if self.pending().is_empty() || last_progress.elapsed() >= self.stall_timeout() {
                 return Ok(());
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    fn stall_timeout(&self) -> Duration {
+        match self.purpose {
+            HandoffPurpose::Decommission => STALL_TIMEOUT,
+            HandoffPurpose::Shutdown if self.target.nodes().is_empty() => Duration::ZERO,
+            HandoffPurpose::Shutdown => SHUTDOWN_STALL_TIMEOUT,
+        }
+    }
+
+    /// Whether a chunk with an unknown outcome is worth retrying on this node.
+    fn waits_for(&self, node: &str) -> bool {
+        self.purpose == HandoffPurpose::Decommission
+            || self.target.nodes().iter().any(|active| active == node)
     }
 
     /// Sends a queue to one node, and what that node does not accept to the next.
@@ -274,7 +314,9 @@ impl<'a> HandoffSource<'a> {
                 }
                 // A node that restarts refuses requests for a moment, and may have the chunk.
                 Err(error) => {
-                    if Instant::now() >= *deadline.get_or_insert(start + UNREACHABLE_TIMEOUT) {
+                    if Instant::now() >= *deadline.get_or_insert(start + UNREACHABLE_TIMEOUT)
+                        || !self.waits_for(node)
+                    {
                         self.unreachable.insert(node.to_owned());
                         break match error {
                             PeerError::Refused(refusal) => refusal.to_string(),

@@ -3,13 +3,14 @@
 //! Two tenants write to any ready node, and retry until they are acknowledged. Two backends reject
 //! out-of-order samples. Gossip picks its peers at random, so a seed fixes only the faults.
 
+mod defaults;
 mod network;
 mod node;
 mod plan;
 mod scenarios;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
@@ -32,7 +33,7 @@ use super::{
 use crate::{
     batch::{Batch, BatchContext, MergeSettings, QueueKey, Signal, Tenant},
     cluster::Quorum,
-    delivery::{QueueSettings, tests::settings},
+    delivery::{HandoffPurpose, QueueSettings, tests::settings},
     ingest::ShardFormat,
 };
 
@@ -63,6 +64,9 @@ struct ClusterSimulation {
     displaced: RefCell<BTreeSet<usize>>,
     /// The period of a partition that left the cut-off node in a tie.
     tie: RefCell<Option<Range<u64>>>,
+    /// The seconds in which the ledger of a node named a member that a queue waits for.
+    waits: RefCell<BTreeMap<(usize, String), BTreeSet<u64>>>,
+    longest_stop: Cell<Duration>,
     dead_letters: [BTreeSet<u32>; 2],
     /// When the queues were empty, counted from the last request.
     drain_time: Duration,
@@ -95,6 +99,8 @@ impl ClusterSimulation {
             requests: RefCell::default(),
             displaced: RefCell::default(),
             tie: RefCell::default(),
+            waits: RefCell::default(),
+            longest_stop: Cell::default(),
             dead_letters: Default::default(),
             drain_time: Duration::ZERO,
         };
@@ -150,19 +156,28 @@ impl ClusterSimulation {
             host,
             destinations.collect(),
             SystemTime::now() + self.plan.skews[index],
+            self.plan.order_timeout,
         );
 
         let faults = self.plan.faults.iter().filter(|(node, ..)| *node == index);
         if faults.clone().all(|(_, fault, _)| *fault != Fault::Join) {
             Box::pin(node.start()).await;
         }
-        for (_, fault, period) in faults.filter(|(_, fault, _)| Fault::ALL[..4].contains(fault)) {
+        for (_, fault, period) in faults.filter(|(_, fault, _)| fault.starts_or_stops_node()) {
             sleep_until(self.instant(period.start)).await;
             match fault {
-                Fault::Crash => node.kill().await,
-                Fault::Join => {}
-                _ if node.stop(*fault == Fault::Decommission).await => break,
+                Fault::Crash | Fault::LostDisk => node.kill().await,
+                Fault::Stop | Fault::Restart | Fault::Removal => {
+                    let handoff = (*fault != Fault::Stop).then_some(HandoffPurpose::Shutdown);
+                    node.stop(handoff).await;
+                    let duration = self.instant(period.start).elapsed();
+                    self.longest_stop.set(self.longest_stop.get().max(duration));
+                }
+                Fault::Decommission if node.stop(Some(HandoffPurpose::Decommission)).await => break,
                 _ => {}
+            }
+            if matches!(fault, Fault::LostDisk | Fault::Removal) {
+                break;
             }
             if *fault != Fault::Join {
                 sleep_until(self.instant(period.end)).await;
@@ -212,6 +227,7 @@ impl ClusterSimulation {
                 if node.services.cluster().status().unwrap().quorum == Quorum::Tie {
                     self.record_tie(index);
                 }
+                self.record_waits(index, &node);
                 let owners = node.services.cluster().owners().borrow().clone();
                 let members = owners.shared().map_or_else(
                     || vec![index.to_string()],
@@ -223,6 +239,18 @@ impl ClusterSimulation {
                 );
             }
             sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    fn record_waits(&self, index: usize, node: &RunningNode) {
+        let accounts = node.services.ledger().accounts().into_iter();
+        let backlogs = accounts.filter_map(|account| account.backlog);
+        let mut waits = self.waits.borrow_mut();
+        for member in backlogs.flat_map(|backlog| backlog.waiting_for) {
+            waits
+                .entry((index, member))
+                .or_default()
+                .insert(self.start.elapsed().as_secs());
         }
     }
 

@@ -29,9 +29,13 @@ use crate::{
         Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, Signal, StagedWrites,
     },
     cluster::{
-        ClusterNode, DiskProbe, HandlerGuard, JoinListing, MinimumSize, NodeEnvironment, Workload,
+        ClusterNode, DiskProbe, HandlerGuard, JoinListing, MinimumSize, NodeEnvironment,
+        OrderTimeout, Workload,
     },
-    delivery::{DeliverySettings, HandoffInbox, PayloadFamily, QueueSender, hand_off_to_peers},
+    delivery::{
+        DeliverySettings, HandoffInbox, HandoffPurpose, PayloadFamily, QueueSender,
+        hand_off_to_peers,
+    },
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, ShardFormat, ShardRouter},
     services::Services,
@@ -51,6 +55,7 @@ pub(super) struct SimulatedNode {
     destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     /// The node's time at an instant.
     clock: (SystemTime, Instant),
+    order_timeout: OrderTimeout,
     directory: tempfile::TempDir,
     process: Option<Process>,
 }
@@ -69,11 +74,13 @@ impl SimulatedNode {
         host: Host,
         destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
         time: SystemTime,
+        order_timeout: OrderTimeout,
     ) -> Self {
         Self {
             host,
             destinations,
             clock: (time, Instant::now()),
+            order_timeout,
             directory: gateway::storage_directory(),
             process: None,
         }
@@ -155,7 +162,7 @@ impl SimulatedNode {
             cluster_name: String::new(),
             minimum_size: MinimumSize::default(),
             balance_interval: Duration::ZERO,
-            order_timeout: ORDER_TIMEOUT,
+            order_timeout: self.order_timeout,
             join_listing: JoinListing {
                 includes_self: true,
                 others: 2,
@@ -179,7 +186,7 @@ impl SimulatedNode {
     }
 
     /// Shuts down as the gateway does. Returns whether a handoff has emptied the WAL.
-    pub(super) async fn stop(&mut self, hands_off: bool) -> bool {
+    pub(super) async fn stop(&mut self, handoff: Option<HandoffPurpose>) -> bool {
         let Some(process) = &mut self.process else {
             return true;
         };
@@ -193,11 +200,13 @@ impl SimulatedNode {
         process.stop_senders.cancel();
         while process.senders.join_next().await.is_some() {}
 
-        let is_empty = hands_off
-            && hand_off_to_peers(&services, ORDER_TIMEOUT)
+        let is_empty = match handoff {
+            Some(purpose) => hand_off_to_peers(&services, purpose, ORDER_TIMEOUT)
                 .await
                 .errors
-                .is_empty();
+                .is_empty(),
+            None => false,
+        };
         services.cluster().stop().await;
         services.wal().clone().close();
         self.kill().await;

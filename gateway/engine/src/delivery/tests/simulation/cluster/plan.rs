@@ -4,14 +4,22 @@ use std::{ops::Range, time::Duration};
 
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::super::backend::FailureMode;
+use super::{super::backend::FailureMode, ORDER_TIMEOUT};
+use crate::cluster::OrderTimeout;
 
 pub(super) const NODES_MAX: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Crash,
+    /// A crash from which the node does not return.
+    LostDisk,
+    /// A shutdown without a handoff.
     Stop,
+    /// A shutdown with the default handoff.
+    Restart,
+    /// The same, but the node does not return.
+    Removal,
     Decommission,
     /// The node starts for the first time.
     Join,
@@ -27,6 +35,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
+    /// The faults that seeds combine.
     pub(super) const ALL: [Self; 11] = [
         Self::Crash,
         Self::Stop,
@@ -41,6 +50,11 @@ impl Fault {
         Self::BrokenEgress,
     ];
 
+    pub(super) fn starts_or_stops_node(self) -> bool {
+        Self::ALL[..4].contains(&self)
+            || matches!(self, Self::LostDisk | Self::Restart | Self::Removal)
+    }
+
     pub(super) fn is_partition(self) -> bool {
         matches!(self, Self::NoPacketsIn | Self::NoPacketsOut)
     }
@@ -54,6 +68,7 @@ pub(super) struct ClusterPlan {
     pub(super) faults: Vec<(usize, Fault, Range<u64>)>,
     /// An outage of the first of two backends.
     pub(super) outage: Option<(FailureMode, Range<u64>)>,
+    pub(super) order_timeout: OrderTimeout,
     pub(super) batch_milliseconds: u64,
     pub(super) accepts_out_of_order: bool,
     pub(super) is_prometheus: bool,
@@ -66,6 +81,7 @@ impl ClusterPlan {
             skews: vec![Duration::ZERO; 3],
             faults,
             outage: None,
+            order_timeout: OrderTimeout::fixed(ORDER_TIMEOUT),
             batch_milliseconds: 2000,
             accepts_out_of_order: false,
             is_prometheus: true,
@@ -85,8 +101,7 @@ impl ClusterPlan {
         let first = Fault::ALL[seed as usize % kinds];
         let mut faults = vec![(0, first, random_period(&mut random))];
         if let Some(second) = (seed as usize / kinds % (kinds + 1)).checked_sub(1) {
-            let restarts =
-                [first, Fault::ALL[second]].map(|fault| Fault::ALL[..4].contains(&fault));
+            let restarts = [first, Fault::ALL[second]].map(Fault::starts_or_stops_node);
             let shares_node = restarts != [true; 2] && random.random_bool(0.25);
             faults.push((
                 usize::from(!shares_node),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn simulate(plan: ClusterPlan, check: impl FnOnce(&ClusterSimulation)) {
+pub(super) fn simulate(plan: ClusterPlan, check: impl FnOnce(&ClusterSimulation)) {
     clock::run(async { check(&Box::pin(ClusterSimulation::run(plan)).await) });
 }
 
