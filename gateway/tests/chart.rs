@@ -177,6 +177,29 @@ fn is_subset(part: &Value, whole: &Value) -> bool {
 }
 
 #[test]
+fn zone_aware_scraping_passes_the_zone_label_of_clustered_pods() {
+    if !has_helm() {
+        return;
+    }
+    for (values, is_enabled) in [
+        (json!({}), false),
+        (json!({"zoneAwareScraping": true}), true),
+        (
+            json!({"zoneAwareScraping": true, "mode": "daemonset"}),
+            false,
+        ),
+    ] {
+        let release = HelmRelease::render(&values);
+        let has_flag = release.arguments().contains(&"--cluster.zone=$(POD_ZONE)");
+        assert_eq!(has_flag, is_enabled, "{values}");
+        assert_eq!(
+            release.variable("POD_ZONE")["valueFrom"]["fieldRef"]["fieldPath"].as_str(),
+            is_enabled.then_some("metadata.labels['topology.kubernetes.io/zone']")
+        );
+    }
+}
+
+#[test]
 fn defaults_create_an_authenticated_cluster() {
     if !has_helm() {
         return;

@@ -3,7 +3,7 @@
 //! The ring gives each member about the same number of keys, regardless of their cost. If the load
 //! is uneven, one member pins some heavy keys to other members and gossips the list. Ownership
 //! depends only on the members and the pins, so nodes agree on it even if they know different keys
-//! or costs.
+//! or costs. A key leaves its zone only if the whole zone is overloaded, and returns once it fits.
 //!
 //! ```text
 //! Work of each member -> gossip -> Pins from the first member -> gossip -> every Ring
@@ -15,7 +15,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Ring, RingKey};
+use crate::{Ring, RingKey, ZoneId};
 
 /// Number of heavy keys that a member reports, which keeps the gossiped value small. Once some have
 /// moved, the next ones are reported.
@@ -52,6 +52,14 @@ pub struct ShardWorkload {
     pub heavy: Vec<(RingKey, u64)>,
 }
 
+impl ShardWorkload {
+    /// The highest cost that a key can have without being listed as heavy.
+    fn unreported_cost_max(&self) -> u64 {
+        let lightest = self.heavy.get(HEAVY_MAX - 1);
+        lightest.map_or(self.rate / HEAVY_PART, |(_, cost)| *cost)
+    }
+}
+
 /// Keys assigned to a member other than their owner on the ring.
 ///
 /// Members may briefly publish different lists; the greatest one wins.
@@ -84,13 +92,15 @@ impl Pins {
     }
 
     /// Computes pins that balance the load better than those of `ring`, given each member's `work`
-    /// by name. Returns `None` if the load is even or no move helps.
+    /// by name. Returns `None` if no move helps.
     pub fn improved(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
         let mut table = LoadTable::new(ring, work)?;
         let mut owners = ring.pins().owners.clone();
         let mut is_better = false;
+        let is_uneven = table.is_uneven();
         for _ in 0..PINNED_AT_ONCE {
-            let Some((key, to)) = table.shift() else {
+            let shifted = if is_uneven { table.shift() } else { None };
+            let Some((key, to)) = shifted.or_else(|| table.return_to_zone()) else {
                 break;
             };
             if ring.home(key) == Some(to) {
@@ -111,20 +121,42 @@ impl Pins {
         };
         (is_better && pins.len() <= PINS_MAX).then_some(pins)
     }
+
+    /// The pins of `ring` without those that move a key out of its zone, or `None` if there are none.
+    pub fn within_zones(ring: &Ring) -> Option<Self> {
+        let mut owners = ring.pins().owners.clone();
+        for (key, _) in cross_zone_pins(ring) {
+            owners.remove(&key);
+        }
+        let version = ring.pins().version + 1;
+        (owners.len() < ring.pins().len()).then_some(Self { version, owners })
+    }
+}
+
+/// The keys that are pinned outside their zone, each with the index of its owner.
+fn cross_zone_pins(ring: &Ring) -> impl Iterator<Item = (RingKey, usize)> {
+    ring.pins().iter().filter_map(|(key, _)| {
+        let owner = ring.owner_index(key)?;
+        ring.crosses_zones(key, owner).then_some((key, owner))
+    })
 }
 
 /// The members' loads and the keys that can be moved.
-struct LoadTable {
+struct LoadTable<'a> {
+    ring: &'a Ring,
     /// Bytes per second, indexed like the ring's members.
     loads: Vec<u64>,
     mean: u64,
     /// Each heavy key's cost and the index of its owner.
     costs: BTreeMap<RingKey, (u64, usize)>,
+    /// The same for the keys that are pinned outside their zone, with an estimate for light ones.
+    cross_zone: BTreeMap<RingKey, (u64, usize)>,
+    overloaded_zones: BTreeSet<ZoneId>,
 }
 
-impl LoadTable {
-    /// Returns `None` if the load is even.
-    fn new(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
+impl<'a> LoadTable<'a> {
+    /// Returns `None` with fewer than two members.
+    fn new(ring: &'a Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
         let workloads = ring.members().iter().map(|name| work.get(&**name).copied());
         let loads: Vec<u64> = workloads
             .map(|work| work.map_or(0, |work| work.rate))
@@ -136,13 +168,6 @@ impl LoadTable {
             .fold(0, |sum: u64, load| sum.saturating_add(*load))
             / count;
 
-        if !loads
-            .iter()
-            .any(|load| exceeds_mean(*load, mean, UNEVEN_PERCENT))
-        {
-            return None;
-        }
-
         let mut costs = BTreeMap::new();
         for (key, cost) in work.values().flat_map(|work| &work.heavy) {
             if let Some(owner) = ring.owner_index(*key) {
@@ -150,35 +175,86 @@ impl LoadTable {
                 *known = known.saturating_add(*cost);
             }
         }
-        Some(Self { loads, mean, costs })
+        let cross_zone = cross_zone_pins(ring).filter_map(|(key, owner)| {
+            let unreported = work.get(&*ring.members()[owner])?.unreported_cost_max();
+            let cost = costs.get(&key).map_or(unreported, |(cost, _)| *cost);
+            Some((key, (cost, owner)))
+        });
+        Some(Self {
+            ring,
+            cross_zone: cross_zone.collect(),
+            overloaded_zones: overloaded_zones(ring, &loads, mean),
+            loads,
+            mean,
+            costs,
+        })
     }
 
-    /// Moves the key that best evens out a busy member and the idlest one. Returns `None` if no
-    /// move is worthwhile.
+    fn is_uneven(&self) -> bool {
+        let mut loads = self.loads.iter();
+        loads.any(|load| exceeds_mean(*load, self.mean, UNEVEN_PERCENT))
+    }
+
+    /// The least loaded member to which a key may move.
+    fn idlest_for(&self, key: RingKey) -> Option<usize> {
+        let may_cross = self.overloaded_zones.contains(&ZoneId::from_key(key));
+        (0..self.loads.len())
+            .filter(|member| may_cross || !self.ring.crosses_zones(key, *member))
+            .min_by_key(|member| self.loads[*member])
+    }
+
+    /// Moves the key that best evens out a busy member and an idle one. Returns `None` if no move is
+    /// worthwhile.
     fn shift(&mut self) -> Option<(RingKey, usize)> {
-        let idlest = (0..self.loads.len()).min_by_key(|member| self.loads[*member])?;
         let busy = |member: &usize| exceeds_mean(self.loads[*member], self.mean, EVEN_PERCENT);
         let mut busiest: Vec<usize> = (0..self.loads.len()).filter(busy).collect();
         busiest.sort_by_key(|member| std::cmp::Reverse(self.loads[*member]));
-        let best = busiest.into_iter().find_map(|from| {
+        let (key, cost, from, to) = busiest.into_iter().find_map(|from| {
             let load = self.loads[from];
-            let moves = self.costs.iter().filter(|(_, (_, owner))| *owner == from);
-            let after = |cost: u64| {
-                let more = self.loads[idlest].saturating_add(cost);
-                load.saturating_sub(cost).max(more)
-            };
-            let best = moves.min_by_key(|(_, (cost, _))| after(*cost));
-            let (key, (cost, _)) = best?;
-            let saved = load.saturating_sub(after(*cost));
-            let is_worth_it = exceeds_mean(saved, self.mean, WORTH_PERCENT);
-            is_worth_it.then_some((*key, *cost, from))
-        });
-        let (key, cost, from) = best?;
-        self.loads[from] = self.loads[from].saturating_sub(cost);
-        self.loads[idlest] = self.loads[idlest].saturating_add(cost);
-        self.costs.insert(key, (cost, idlest));
-        Some((key, idlest))
+            let owned = self.costs.iter().filter(|(_, (_, owner))| *owner == from);
+            let moves = owned.filter_map(|(key, (cost, _))| {
+                let to = self.idlest_for(*key)?;
+                let more = self.loads[to].saturating_add(*cost);
+                Some((load.saturating_sub(*cost).max(more), *key, *cost, to))
+            });
+            let (after, key, cost, to) = moves.min()?;
+            let is_worth_it = exceeds_mean(load.saturating_sub(after), self.mean, WORTH_PERCENT);
+            is_worth_it.then_some((key, cost, from, to))
+        })?;
+        self.move_key(key, cost, from, to);
+        Some((key, to))
     }
+
+    /// Moves a key back to its zone, if a member there has the capacity.
+    fn return_to_zone(&mut self) -> Option<(RingKey, usize)> {
+        let (key, cost, from, to) = self.cross_zone.iter().find_map(|(key, (cost, from))| {
+            let to = self.idlest_for(*key)?;
+            let after = self.loads[to].saturating_add(*cost);
+            let fits = !exceeds_mean(after, self.mean, EVEN_PERCENT);
+            (fits && !self.ring.crosses_zones(*key, to)).then_some((*key, *cost, *from, to))
+        })?;
+        self.move_key(key, cost, from, to);
+        Some((key, to))
+    }
+
+    fn move_key(&mut self, key: RingKey, cost: u64, from: usize, to: usize) {
+        self.loads[from] = self.loads[from].saturating_sub(cost);
+        self.loads[to] = self.loads[to].saturating_add(cost);
+        self.costs.insert(key, (cost, to));
+        self.cross_zone.remove(&key);
+    }
+}
+
+/// The zones whose members would be overloaded even if they shared their load equally.
+fn overloaded_zones(ring: &Ring, loads: &[u64], mean: u64) -> BTreeSet<ZoneId> {
+    let mut totals = BTreeMap::<ZoneId, (u64, u64)>::new();
+    for (zone, load) in ring.layout().zones().iter().zip(loads) {
+        let (total, members) = totals.entry(*zone).or_default();
+        *total = total.saturating_add(*load);
+        *members += 1;
+    }
+    totals.retain(|_, (total, members)| exceeds_mean(*total / *members, mean, UNEVEN_PERCENT));
+    totals.into_keys().collect()
 }
 
 /// Whether a load exceeds `percent` of the mean.

@@ -16,7 +16,7 @@ use crate::{
     liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS,
-        STATE, VERSION, WORK, format_hex,
+        STATE, VERSION, WORK, ZONE, format_hex,
     },
     supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
@@ -99,6 +99,18 @@ impl Cluster {
         options: Options,
         transport: &(impl Transport + Clone),
     ) -> Result<Self, Error> {
+        Self::join_in_zone(options, None, transport).await
+    }
+
+    /// Like [`Cluster::join`], for a member that may have an availability zone.
+    ///
+    /// # Errors
+    /// If the name is too long or in use, or the address cannot be bound.
+    pub async fn join_in_zone(
+        options: Options,
+        zone: Option<String>,
+        transport: &(impl Transport + Clone),
+    ) -> Result<Self, Error> {
         if options.name.len() > NAME_BYTES_MAX {
             return Err(Error::LongName(options.name.len()));
         }
@@ -107,7 +119,8 @@ impl Cluster {
         let own_address = options.advertise.unwrap_or(options.listen);
         let transport = InboundFilter::new(transport.clone(), &options.cluster, own_address);
         let gossip =
-            GossipSupervisor::start(options.clone(), transport, initial_values(&options)).await;
+            GossipSupervisor::start(options.clone(), transport, initial_values(&options, zone))
+                .await;
         let gossip = Arc::new(gossip.map_err(listen_error)?);
         for seed in &options.join {
             gossip.gossip_with(*seed);
@@ -354,8 +367,9 @@ async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
 }
 
 /// The key `gossip` is reserved: it makes some older releases use a different protocol.
-fn initial_values(options: &Options) -> Vec<(String, String)> {
+fn initial_values(options: &Options, zone: Option<String>) -> Vec<(String, String)> {
     let values = [
+        (ZONE, zone),
         (STATE, Some(State::Joining.to_string())),
         (VERSION, Some(options.version.clone())),
         (PEER, options.peer.map(|peer| peer.to_string())),

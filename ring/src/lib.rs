@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Members discover each other by gossip ([`Cluster`]), which gives each of them a [`View`]. The
-//! active members of a view form a [`Ring`]. The same members and [`Pins`] give the same owners on
+//! active members of a view form a [`Ring`]. The same [`RingLayout`] gives the same owners on
 //! every node and in every version.
 //!
 //! chitchat never sees the network directly. Its decoder trusts its input, so [`EncryptedUdp`]
@@ -21,6 +21,7 @@ mod crypto;
 mod deprecated;
 mod inbound;
 mod key;
+mod layout;
 mod liveness;
 mod member;
 mod replay_window;
@@ -30,6 +31,7 @@ mod supervisor;
 mod timeout_scale;
 mod transport;
 mod view;
+mod zone;
 
 pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, ShardWorkload};
 pub use chitchat::transport::{Socket, Transport};
@@ -41,6 +43,7 @@ pub use crypto::{
 };
 pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
+pub use layout::RingLayout;
 pub use liveness::SILENCE_MAX;
 pub use member::{KeyChecksum, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
@@ -49,3 +52,4 @@ pub use supervisor::{GOSSIP_INTERVAL, Health};
 pub use timeout_scale::{scale_timeout, set_timeout_scale};
 pub use transport::{Counts, EncryptedUdp};
 pub use view::{MEMBERS_MAX, MEMBERS_SUPPORTED, View};
+pub use zone::ZoneId;

@@ -67,6 +67,9 @@ pub struct Load {
     pub memory_percent: u8,
 }
 
+/// Peers receive values in the order of publication, which is alphabetical after a restart of gossip.
+/// The zone comes first, so that a member never appears to lack it.
+pub(crate) const ZONE: &str = "availability_zone";
 pub(crate) const STATE: &str = "state";
 pub(crate) const PEER: &str = "peer";
 pub(crate) const CERTIFICATE: &str = "certificate";
@@ -130,6 +133,12 @@ impl Member {
 pub(crate) fn read_state(node: &NodeState) -> State {
     let state = node.get(STATE).and_then(|text| text.parse().ok());
     state.unwrap_or_default()
+}
+
+/// The zone that a member has published.
+pub(crate) fn read_zone(node: &NodeState) -> Option<&str> {
+    let zone = node.get(ZONE);
+    zone.filter(|zone| (1..=VALUE_BYTES_MAX).contains(&zone.len()))
 }
 
 /// The pins that a member has published.

@@ -1,10 +1,11 @@
 //! The consistent hash ring. Each member has many virtual nodes, and a key belongs to the next one
-//! clockwise unless it is pinned.
+//! clockwise unless it is pinned. A key with a zone skips the members of other zones.
 //!
 //! The hash is fixed and the ring is built from the sorted names, so the same members give the same
 //! owners on every node, CPU and version, regardless of the order in which they joined.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     hash::{BuildHasherDefault, Hash, Hasher},
     str::FromStr,
@@ -14,7 +15,7 @@ use std::{
 use hashring::HashRing;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::Pins;
+use crate::{Pins, RingLayout, ZoneId};
 
 /// Virtual nodes per member. Shares deviate by about the inverse square root of this, 1/64. Each
 /// takes 24 bytes, so the ring of 300 members takes 29 MB.
@@ -34,12 +35,12 @@ pub struct RingKey(u64);
 /// Maps keys to a fixed set of members.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    /// Sorted and deduplicated.
-    members: Vec<String>,
+    layout: RingLayout,
     points: Arc<HashRing<VirtualNode, BuildHasherDefault<IdentityHasher>>>,
     /// The owners of each slice.
     slices: Arc<[SliceOwners]>,
-    pins: Pins,
+    /// The sorted virtual nodes of each zone that has members.
+    zone_points: Arc<[(ZoneId, Vec<VirtualNode>)]>,
     /// The keys pinned to current members and the members' indices, sorted by key.
     pinned: Arc<[(RingKey, usize)]>,
 }
@@ -119,11 +120,16 @@ impl FromStr for RingKey {
 impl Ring {
     /// Builds the ring of these members. Duplicate names are ignored.
     pub fn new(members: impl IntoIterator<Item = String>) -> Self {
-        let mut members: Vec<String> = members.into_iter().collect();
-        members.sort();
-        members.dedup();
+        let members = members.into_iter().map(|name| (name, None));
+        Self::from_layout(RingLayout::new(members, Pins::NONE))
+    }
+
+    /// Builds a ring, which sorts thousands of points per member.
+    pub fn from_layout(mut layout: RingLayout) -> Self {
+        let pins = std::mem::take(&mut layout.pins);
+        let members = &layout.members;
         let mut points = Vec::with_capacity(members.len() * VIRTUAL_NODES as usize);
-        for (member, name) in (0..).zip(&members) {
+        for (member, name) in (0..).zip(members) {
             points.extend((0..VIRTUAL_NODES).map(|number| {
                 let position = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
                 VirtualNode { position, member }
@@ -131,23 +137,30 @@ impl Ring {
         }
         points.sort_unstable_by_key(|point| (point.position, point.member));
         let slices = build_lookup_table(&points);
+        let mut zone_points = BTreeMap::<ZoneId, Vec<VirtualNode>>::new();
+        for point in &points {
+            if let Some(zone) = layout.zones.get(point.member as usize) {
+                zone_points.entry(*zone).or_default().push(*point);
+            }
+        }
         // `add` would sort the whole ring for every point.
         let mut ring = HashRing::with_hasher(BuildHasherDefault::default());
         ring.batch_add(points);
-        Self {
-            members,
+        let unpinned = Self {
+            layout,
             points: Arc::new(ring),
             slices,
-            pins: Pins::default(),
+            zone_points: zone_points.into_iter().collect(),
             pinned: Arc::default(),
-        }
+        };
+        unpinned.pinning(&pins)
     }
 
     /// Applies pins. Pins to names that are not members have no effect.
     #[must_use]
     pub fn pinning(mut self, pins: &Pins) -> Self {
         let member_index = |owner: &str| {
-            let found = self.members.binary_search_by(|name| (**name).cmp(owner));
+            let found = self.members().binary_search_by(|name| (**name).cmp(owner));
             found.ok()
         };
         let pinned = pins
@@ -157,21 +170,29 @@ impl Ring {
         for (key, _) in pinned.iter() {
             Arc::make_mut(&mut self.slices)[key.slice()] = MIXED;
         }
-        Self {
-            pins: pins.clone(),
-            pinned,
-            ..self
-        }
+        self.layout.pins = pins.clone();
+        Self { pinned, ..self }
+    }
+
+    /// The members, zones and pins.
+    pub fn layout(&self) -> &RingLayout {
+        &self.layout
+    }
+
+    /// The key of an item that a member in `zone` should own. It is unchanged unless zones apply.
+    pub fn key_in_zone(&self, key: RingKey, zone: Option<ZoneId>) -> RingKey {
+        let zone = zone.filter(|_| !self.zone_points.is_empty());
+        zone.map_or(key, |zone| zone.apply_to(key))
     }
 
     /// All pins, including those to names that are not members.
     pub fn pins(&self) -> &Pins {
-        &self.pins
+        &self.layout.pins
     }
 
     /// The members, sorted.
     pub fn members(&self) -> &[String] {
-        &self.members
+        &self.layout.members
     }
 
     /// Whether a member has this name.
@@ -183,7 +204,7 @@ impl Ring {
 
     /// The owner of a key, or `None` if the ring is empty.
     pub fn owner(&self, key: RingKey) -> Option<&str> {
-        self.owner_index(key).map(|index| &*self.members[index])
+        self.owner_index(key).map(|index| &*self.members()[index])
     }
 
     /// The owner of a key as an index into [`Ring::members`].
@@ -195,7 +216,7 @@ impl Ring {
         } else {
             slice.after
         };
-        if owner != UNKNOWN && offset != slice.boundary {
+        if owner != UNKNOWN && offset != slice.boundary && self.points_in_zone(key).is_none() {
             return Some(usize::from(owner));
         }
         let pinned = self.pinned.binary_search_by_key(&key, |(key, _)| *key);
@@ -204,7 +225,25 @@ impl Ring {
 
     /// The owner of a key ignoring pins, as an index into [`Ring::members`].
     pub fn home(&self, key: RingKey) -> Option<usize> {
-        self.points.get(&key).map(|point| point.member as usize)
+        let point = match self.points_in_zone(key) {
+            Some(points) => {
+                let next = points.partition_point(|point| point.position < key.0);
+                points.get(next).or(points.first())
+            }
+            None => self.points.get(&key),
+        };
+        point.map(|point| point.member as usize)
+    }
+
+    /// Whether a member is outside a key's zone, although that zone has members.
+    pub(crate) fn crosses_zones(&self, key: RingKey, member: usize) -> bool {
+        self.points_in_zone(key).is_some() && self.layout.zones[member] != ZoneId::from_key(key)
+    }
+
+    fn points_in_zone(&self, key: RingKey) -> Option<&[VirtualNode]> {
+        let mut zones = self.zone_points.iter();
+        let (_, points) = zones.find(|(zone, _)| *zone == ZoneId::from_key(key))?;
+        Some(points.as_slice())
     }
 }
 
@@ -242,7 +281,7 @@ fn build_lookup_table(points: &[VirtualNode]) -> Arc<[SliceOwners]> {
 
 impl PartialEq for Ring {
     fn eq(&self, other: &Self) -> bool {
-        self.members == other.members && self.pins == other.pins
+        self.layout == other.layout
     }
 }
 

@@ -8,7 +8,9 @@ use std::{
 use chitchat::ChitchatId;
 use tokio::time::Instant;
 
-use crate::{KeyChecksum, Member, Pins, Ring, State, liveness::MemberObservation, member};
+use crate::{
+    KeyChecksum, Member, Pins, Ring, RingLayout, State, ZoneId, liveness::MemberObservation, member,
+};
 
 /// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
 /// square of the size, and a message needs more datagrams to arrive.
@@ -47,6 +49,7 @@ pub struct View {
     /// The handover reports by name, each with the generation that published it.
     handovers: BTreeMap<String, (u64, String)>,
     conditions: BTreeMap<String, String>,
+    zones: BTreeMap<String, String>,
     superseded: bool,
     left_out: usize,
 }
@@ -66,6 +69,7 @@ impl View {
             conflicts: Vec::new(),
             handovers: BTreeMap::new(),
             conditions: BTreeMap::new(),
+            zones: BTreeMap::new(),
             superseded: false,
             left_out: 0,
         };
@@ -159,6 +163,9 @@ impl View {
             self.conditions
                 .insert(member.name.clone(), condition.to_owned());
         }
+        if let Some(zone) = process.and_then(|process| member::read_zone(process.state)) {
+            self.zones.insert(member.name.clone(), zone.to_owned());
+        }
         self.members.insert(member.name.clone(), member);
     }
 
@@ -191,7 +198,33 @@ impl View {
 
     /// Builds the ring of the active members, with the current pins.
     pub fn ring(&self) -> Ring {
-        Ring::new(self.active().map(|member| member.name.clone())).pinning(self.pins())
+        Ring::from_layout(self.layout(&[]))
+    }
+
+    /// The layout of the active members other than `excluded`.
+    pub fn layout(&self, excluded: &[&str]) -> RingLayout {
+        let zones_apply = self.members_without_zone().next().is_none();
+        let names = self.active().map(|member| member.name.as_str());
+        let members = names.filter(|name| !excluded.contains(name)).map(|name| {
+            let zone = self.zone(name).filter(|_| zones_apply);
+            (name.to_owned(), zone.map(ZoneId::from_name))
+        });
+        RingLayout::new(members, self.pins().clone())
+    }
+
+    /// The availability zone of a live member.
+    pub fn zone(&self, member: &str) -> Option<&str> {
+        self.zones.get(member).map(String::as_str)
+    }
+
+    /// The members that keep zones from applying. Joining and leaving ones count, because they must
+    /// agree on the ring too, and may run a version without zones.
+    pub fn members_without_zone(&self) -> impl Iterator<Item = &str> {
+        // A member's heartbeat can arrive before its values.
+        self.members()
+            .filter(|member| member.state != State::Joining || !member.version.is_empty())
+            .map(|member| member.name.as_str())
+            .filter(|name| self.zone(name).is_none())
     }
 
     /// The newest pins that any member has published.
@@ -551,5 +584,28 @@ mod tests {
         other.1.set(CONFIGURATION, "another");
         let view = build_view(&[test_node("a", 1, State::Active), other], &[]);
         assert_eq!(view.disagreeing_configurations(), ["another", "same"]);
+    }
+
+    #[test]
+    fn zones_apply_only_while_every_member_has_one() {
+        let zones_with = |state, values: &[(&str, &str)]| {
+            let mut first = test_node("a", 1, State::Active);
+            first.1.set(member::ZONE, "east");
+            let mut second = test_node("b", 1, state);
+            for (key, value) in values {
+                second.1.set(*key, *value);
+            }
+            build_view(&[first, second], &[]).layout(&[]).zones().len()
+        };
+        assert_eq!(zones_with(State::Active, &[(member::ZONE, "west")]), 2);
+        assert_eq!(zones_with(State::Active, &[(member::ZONE, "")]), 0);
+        for state in [State::Joining, State::Active, State::Leaving] {
+            assert_eq!(zones_with(state, &[(VERSION, "1")]), 0);
+        }
+        assert_eq!(
+            zones_with(State::Joining, &[]),
+            1,
+            "its values are in transit"
+        );
     }
 }

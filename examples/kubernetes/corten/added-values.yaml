@@ -1,5 +1,6 @@
 # The defaults that chart 0.1 lacks, except for empty ones. See corten.addDefaults in templates/_helpers.tpl.
 mode: statefulset
+zoneAwareScraping: false
 ipv6: false
 admin:
   scheme: HTTP

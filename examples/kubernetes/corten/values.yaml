@@ -95,6 +95,10 @@ clusterKeySecret: corten-key
 waitForSize: 0
 waitTimeout: 5m
 
+# Scrape each target from a pod in its own availability zone. This reads the pod's topology.kubernetes.io/zone label,
+# which Kubernetes sets from version 1.35. A pod without the label has no zone.
+zoneAwareScraping: false
+
 # Set this if the pods' primary address is IPv6.
 ipv6: false
 

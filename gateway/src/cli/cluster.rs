@@ -31,6 +31,11 @@ pub struct ClusterOptions {
     #[arg(long = "cluster.name", default_value = "", value_name = "NAME")]
     pub name: String,
 
+    /// Availability zone of this node. While all members have one, each target is scraped by a node
+    /// in its own zone, if there is one. Empty means no zone
+    #[arg(long = "cluster.zone", value_name = "ZONE", value_parser = zone)]
+    pub zone: Option<String>,
+
     /// UDP listen address for gossip. Default: all interfaces, on the port of
     /// --server.http.listen-addr
     #[arg(long = "cluster.listen-addr", value_name = "ADDRESS", value_parser = address)]
@@ -184,6 +189,17 @@ pub struct DecommissionOptions {
     /// Maximum duration of the handoff, which starts after the node has drained its queues
     #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = duration)]
     pub timeout: Duration,
+}
+
+fn zone(text: &str) -> Result<String, String> {
+    const BYTES_MAX: usize = 253;
+    if text.len() > BYTES_MAX || text.contains(char::is_control) || text != text.trim() {
+        return Err(format!(
+            "a zone must have at most {BYTES_MAX} bytes, no control characters and no \
+             surrounding whitespace"
+        ));
+    }
+    Ok(text.to_owned())
 }
 
 /// Parses `host:port`. An empty host means all interfaces.

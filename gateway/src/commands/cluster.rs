@@ -83,13 +83,24 @@ fn print_status(options: &StatusOptions) -> ExitCode {
 /// Returns the status text, and whether the cluster is healthy.
 fn format_members(cluster_status: &Value) -> (String, bool) {
     let mut text = String::new();
-    let mut line = |cells: [&str; 7]| {
-        let [name, state, addr, version, work, queued, configuration] = cells;
+    let mut line = |cells: [&str; 8]| {
+        let [
+            name,
+            state,
+            addr,
+            version,
+            work,
+            queued,
+            configuration,
+            zone,
+        ] = cells;
         let row = format!(
-            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {queued:>16} {configuration}"
+            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {queued:>16} \
+             {configuration:13} {zone}"
         );
         let _ = writeln!(text, "{}", row.trim_end());
     };
+    let zones = &cluster_status["zones"];
     line([
         "NAME",
         "STATE",
@@ -98,6 +109,7 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
         "BYTES/S",
         "QUEUED BYTES",
         "CONFIGURATION",
+        if zones.is_null() { "" } else { "ZONE" },
     ]);
 
     let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -122,7 +134,11 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
             &peer["workRate"].to_string(),
             &peer["owedBytes"].to_string(),
             hash.get(..12).unwrap_or(&hash),
+            &escape_control(&string(&peer["zone"])),
         ]);
+    }
+    if let Some(summary) = zones["summary"].as_str() {
+        let _ = writeln!(text, "{}", escape_control(summary));
     }
 
     let problems = list_problems(cluster_status);
@@ -256,6 +272,7 @@ pub(super) fn node_options(
     Ok(Some(NodeOptions {
         cluster: flags.name.clone(),
         name,
+        zone: flags.zone.clone().filter(|zone| !zone.is_empty()),
         listen,
         advertise,
         peer_listen: ListenAddress::Tcp(peer.to_string()),
@@ -470,6 +487,25 @@ mod tests {
             "--cluster.advertise-interfaces=none0",
         ];
         assert!(parse_flags(&nowhere).unwrap_err().contains("none0"));
+    }
+
+    #[test]
+    fn empty_zone_means_none() {
+        let parse = |zone: &str| {
+            let flag = format!("--cluster.zone={zone}");
+            let flags = [
+                "--cluster.enabled",
+                KEY,
+                "--cluster.listen-addr=127.0.0.1:1",
+                &flag,
+            ];
+            parse_flags(&flags).map(|options| options.unwrap().zone)
+        };
+        assert_eq!(parse(""), Ok(None));
+        assert_eq!(parse("eu-west-1a"), Ok(Some("eu-west-1a".to_owned())));
+        for invalid in ["a\nb", "a ", &"a".repeat(254)] {
+            assert!(parse(invalid).unwrap_err().contains("--cluster.zone"));
+        }
     }
 
     #[test]

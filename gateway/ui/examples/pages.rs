@@ -559,6 +559,7 @@ fn trace_page(frame: &PageContext) -> MissingDataPage {
 
 fn cluster_page(frame: &PageContext) -> ClusterPage {
     let member = |number: u64| MemberRow {
+        zone: None,
         name: format!("gateway-{number}"),
         address: format!("10.0.1.{number}:12345"),
         is_self: number == 1,

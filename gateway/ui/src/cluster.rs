@@ -30,6 +30,8 @@ pub struct ClusterPage {
 pub struct MemberRow {
     /// The node's name.
     pub name: String,
+    /// The availability zone.
+    pub zone: Option<String>,
     /// The gossip address.
     pub address: String,
     /// Whether this member serves the page.
@@ -141,7 +143,7 @@ impl MemberRow {
             tr {
                 td.id { a href=(overview) { (self.name) } @if self.is_self { " " span.label { "this node" } } }
                 td.nowrap { (state.mark()) " " (word) }
-                td.nowrap { (self.address) }
+                td.nowrap { (self.address) @if let Some(zone) = &self.zone { " " span.label title="Zone" { (zone) } } }
                 td { (self.version) }
                 td title=(self.configuration) { (hash) }
                 td.number { (units::bytes(self.owed)) }

@@ -37,6 +37,8 @@ pub struct DeltaState {
     ring_key: Option<u64>,
     /// The time of [`FirstPointPolicy::Since`] for each ring key, which moves with its series.
     tracked_since: HashMap<u64, u64>,
+    /// Another node may have continued the series whose last point is older than this.
+    stale_before: u64,
 }
 
 #[derive(Debug)]
@@ -150,6 +152,7 @@ impl MovableState for DeltaState {
     }
 
     fn forget_unkeyed(&mut self, before: u64) {
+        self.stale_before = before;
         self.retain(|sent| sent.ring_key.is_some() || sent.time >= before);
     }
 }
@@ -274,6 +277,17 @@ impl DeltaState {
                     PointOutcome::Changed(first_delta(point, start)),
                     total,
                 )
+            }
+            // The baseline followed its old key, so another node may have counted the increase.
+            Some(sent)
+                if sent.time < self.stale_before
+                    && sent
+                        .ring_key
+                        .zip(ring_key)
+                        .is_some_and(|(old, new)| old != new) =>
+            {
+                **sent = baseline(total);
+                return PointOutcome::Dropped("initial");
             }
             Some(sent) => match total.since(&sent.total) {
                 Ok(mut amount) => {

@@ -883,3 +883,19 @@ fn moved_baselines_continue_and_still_recognise_new_series() {
     // The key returns without its state, as after a crash.
     assert_eq!(convert(&mut old, sum(12, 2, 40), 35), Err("initial"));
 }
+
+#[test]
+fn stale_baseline_under_another_ring_key_is_replaced() {
+    let mut deltas = DeltaState::default();
+    for (ring_key, stale_before, body, expected) in [
+        (1, 0, sum(5, 2, 10), Ok((5, 2))),
+        (2, 5, sum(6, 2, 20), Ok((1, 10))),
+        (3, 25, sum(90, 2, 30), Err("initial")),
+        (3, 35, sum(92, 2, 40), Ok((2, 30))),
+    ] {
+        deltas.forget_unkeyed(stale_before);
+        deltas.set_ring_key(Some(ring_key));
+        let (converted, _) = deltas.convert(&body, FirstPointPolicy::Since(1), |_| true);
+        assert_eq!(added(&converted), expected);
+    }
+}

@@ -103,6 +103,9 @@ spec:
             - --cluster.enabled
             - --cluster.name={{ .Release.Namespace }}/{{ $name }}
             - --cluster.node-name={{ ternary "$(NODE_NAME)" "$(POD_NAME)" $isAgent }}
+            {{- if .Values.zoneAwareScraping }}
+            - --cluster.zone=$(POD_ZONE)
+            {{- end }}
             {{- if .Values.ipv6 }}
             - --cluster.listen-addr=[::]:12345
             {{- end }}
@@ -127,6 +130,9 @@ spec:
             {{- if $isAgent }}
             {{- /* Configurations written for Grafana's chart expect the node's name in HOSTNAME. */}}
             {{- $_ := set $fields "HOSTNAME" "spec.nodeName" }}
+            {{- end }}
+            {{- if and $clustered .Values.zoneAwareScraping }}
+            {{- $_ := set $fields "POD_ZONE" "metadata.labels['topology.kubernetes.io/zone']" }}
             {{- end }}
             {{- range .Values.env }}
             {{- $_ := unset $fields .name }}

@@ -7,7 +7,8 @@ use std::{sync::Arc, time::Duration};
 pub use engine::ingest::{ShardFormat, ShardRouter};
 use engine::{
     cluster::{
-        ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey, Workload,
+        ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey,
+        Workload, ZoneId,
     },
     graph::{ComponentContext, ComponentError, Health},
 };
@@ -39,6 +40,15 @@ pub struct ClusteringBlock {
 pub struct LocalShard {
     component: Arc<str>,
     clustered: Option<(ClusterNode, watch::Receiver<Arc<OwnershipSnapshot>>)>,
+}
+
+/// An item's place on the current ring.
+#[derive(Clone, Copy, Debug)]
+pub struct AssignedKey {
+    /// Includes the item's zone while zones apply.
+    pub key: RingKey,
+    /// Whether this node owns the item.
+    pub is_owned: bool,
 }
 
 /// The outcome of a handoff.
@@ -142,25 +152,49 @@ impl LocalShard {
 
     /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
     pub async fn acquire(&mut self, keys: &[RingKey]) -> Vec<bool> {
-        self.acquire_with_lease(keys).await.0
+        let items: Vec<_> = keys.iter().map(|key| (*key, None)).collect();
+        let (assigned, _) = self.acquire_with_lease(&items).await;
+        assigned.into_iter().map(|item| item.is_owned).collect()
     }
 
-    /// Like [`LocalShard::acquire`]. Keys that move to another node are not worked on there until the lease
-    /// is dropped, if that node waits for [`LocalShard::keys_released`].
-    pub async fn acquire_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, OwnershipLease) {
+    /// Like [`LocalShard::acquire`], for keys that may have a zone. Keys that move to another node are
+    /// not worked on there until the lease is dropped, if that node waits for
+    /// [`LocalShard::keys_released`].
+    pub async fn acquire_with_lease(
+        &mut self,
+        items: &[(RingKey, Option<ZoneId>)],
+    ) -> (Vec<AssignedKey>, OwnershipLease) {
         let Some((cluster, owners)) = &mut self.clustered else {
-            return (vec![true; keys.len()], OwnershipLease::default());
+            let assigned = items.iter().map(|&(key, _)| AssignedKey {
+                key,
+                is_owned: true,
+            });
+            return (assigned.collect(), OwnershipLease::default());
         };
         let (owners, lease) = {
             let owners = owners.borrow_and_update();
             (owners.clone(), owners.lease())
         };
-        let owned: Vec<bool> = keys.iter().map(|key| owners.has(*key)).collect();
-        let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
-        let mine = KeyChecksum::from_keys(mine.map(|(key, _)| *key));
-        let all = KeyChecksum::from_keys(keys.iter().copied());
+        let assigned: Vec<AssignedKey> = items
+            .iter()
+            .map(|(key, zone)| owners.key_in_zone(*key, *zone))
+            .map(|key| AssignedKey {
+                key,
+                is_owned: owners.has(key),
+            })
+            .collect();
+        let mine = assigned.iter().filter(|item| item.is_owned);
+        let mine = KeyChecksum::from_keys(mine.map(|item| item.key));
+        let all = KeyChecksum::from_keys(assigned.iter().map(|item| item.key));
         cluster.claim(&self.component, mine, all).await;
-        (owned, lease)
+        (assigned, lease)
+    }
+
+    /// Reports the assigned keys and the zones of all targets, for the cluster's status.
+    pub fn record_target_zones(&self, targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>) {
+        if let Some((cluster, _)) = &self.clustered {
+            cluster.record_target_zones(&self.component, targets);
+        }
     }
 
     /// Completes when the previous owners of this node's keys have released them, or after a few

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ring::Cluster;
+use ring::{Cluster, Pins};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{node::NodeState, workload::Workload};
@@ -44,6 +44,18 @@ pub(super) async fn run(
                 "cluster load is uneven; moving heavy targets and streams"
             );
             cluster.pin(&pins).await;
+        }
+    }
+}
+
+/// Keeps targets in their zones while balancing is disabled. Pins outlive the rolling restart that
+/// disables it.
+pub(super) async fn remove_cross_zone_pins(shared: Arc<NodeState>) {
+    let mut owners = shared.owners();
+    while owners.changed().await.is_ok() {
+        let pins = owners.borrow().ring().and_then(Pins::within_zones);
+        if let Some(pins) = pins.filter(|_| shared.view().is_balancer()) {
+            shared.cluster.pin(&pins).await;
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration
 use parking_lot::{Mutex, MutexGuard};
 use ring::{
     Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
-    Member, Ring, RingKey, State, View, scale_timeout,
+    Member, Ring, RingKey, RingLayout, State, View, ZoneId, scale_timeout,
 };
 use tokio::{
     sync::watch,
@@ -34,6 +34,7 @@ use super::{
     roster::Roster,
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
+    zones::{TargetLocality, ZoneStatus},
 };
 use crate::{batch::SeriesTakeover, boxed, net::ListenAddress, panic::panic_text};
 
@@ -60,6 +61,8 @@ pub struct NodeOptions {
     pub cluster: String,
     /// This node's name, which must be unique and stable across restarts.
     pub name: String,
+    /// This node's availability zone.
+    pub zone: Option<String>,
     /// The UDP address to listen on for gossip.
     pub listen: SocketAddr,
     /// The gossip address that peers use.
@@ -122,6 +125,8 @@ pub(super) struct NodeState {
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
     audits: Mutex<BTreeMap<String, OwnershipAudit>>,
+    /// By component ID.
+    localities: Mutex<BTreeMap<String, TargetLocality>>,
     transport: EncryptedUdp,
     owners: watch::Sender<Arc<OwnershipSnapshot>>,
     /// The members before the last change.
@@ -432,6 +437,20 @@ impl ClusterNode {
         node.shared.cluster.set_claim(component, Some(owned)).await;
     }
 
+    /// Counts a component's targets by zone for the status, until [`ClusterNode::withdraw`].
+    pub fn record_target_zones(
+        &self,
+        component: &str,
+        targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>,
+    ) {
+        let owners = self.owners.borrow().clone();
+        if let Some((node, ring)) = self.node.as_ref().zip(owners.ring()) {
+            let counts = TargetLocality::count(ring, targets);
+            let mut localities = node.shared.localities.lock();
+            localities.insert(component.to_owned(), counts);
+        }
+    }
+
     /// Withdraws this node's claim for a component.
     #[boxed]
     pub async fn withdraw(&self, component: &str) {
@@ -439,6 +458,7 @@ impl ClusterNode {
             return;
         };
         node.shared.audits(|audits| audits.remove(component));
+        node.shared.localities.lock().remove(component);
         node.shared.cluster.set_claim(component, None).await;
     }
 
@@ -539,7 +559,7 @@ impl ClusterNode {
     /// The cluster's status, or `None` without a cluster.
     pub fn status(&self) -> Option<ClusterStatus> {
         let shared = &self.node.as_ref()?.shared;
-        Some(ClusterStatus::new(
+        let mut status = ClusterStatus::new(
             &shared.name,
             shared.admission(),
             &shared.view(),
@@ -547,7 +567,9 @@ impl ClusterNode {
             &shared.events,
             shared.clock_skews(),
             &shared.roster.lock(),
-        ))
+        );
+        status.zones = ZoneStatus::from_view(&shared.view(), &shared.localities.lock());
+        Some(status)
     }
 }
 
@@ -643,8 +665,7 @@ impl NodeState {
 
         // Most views differ only in the members' load, which changes no owner.
         let current = self.owners.borrow().clone();
-        let active = ring_members(view).into_iter();
-        if current.is_current(active, view.pins(), is_working(view, admission)) {
+        if current.is_current(&ring_layout(view), is_working(view, admission)) {
             return false;
         }
 
@@ -681,22 +702,15 @@ fn is_working(view: &View, admission: ClusterAdmission) -> bool {
 
 /// Builds the ring on a blocking thread: it sorts thousands of points per member.
 async fn build_ring(view: &Arc<View>) -> Ring {
-    let build = |view: &View| {
-        Ring::new(ring_members(view).into_iter().map(str::to_owned)).pinning(view.pins())
-    };
+    let build = |view: &View| Ring::from_layout(ring_layout(view));
     let shared = view.clone();
     let built = tokio::task::spawn_blocking(move || build(&shared)).await;
     // The task is cancelled only when the runtime shuts down.
     built.unwrap_or_else(|_| build(view))
 }
 
-/// The members that own keys, sorted by name.
-fn ring_members(view: &View) -> Vec<&str> {
-    let evicted = evicted_members(view);
-    view.active()
-        .map(|member| member.name.as_str())
-        .filter(|name| !evicted.contains(name))
-        .collect()
+fn ring_layout(view: &View) -> RingLayout {
+    view.layout(&evicted_members(view))
 }
 
 fn snapshot_owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {

@@ -1,6 +1,6 @@
 //! Key ownership from this node's point of view.
 
-use ring::{Pins, Ring, RingKey};
+use ring::{Ring, RingKey, RingLayout, ZoneId};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -45,6 +45,8 @@ impl OwnershipSnapshot {
         let pins = xxh64(ring.pins().to_string().as_bytes(), 0);
         let members = ring.members().iter();
         let fingerprint = members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash));
+        let zones = ring.layout().zones().iter();
+        let fingerprint = zones.fold(fingerprint, |hash, zone| xxh64(&zone.to_bytes(), hash));
         let membership = Some(Membership {
             me,
             ring,
@@ -59,6 +61,11 @@ impl OwnershipSnapshot {
     /// The ring, if there is a cluster.
     pub(super) fn ring(&self) -> Option<&Ring> {
         self.membership.as_ref().map(|membership| &membership.ring)
+    }
+
+    /// See [`Ring::key_in_zone`].
+    pub fn key_in_zone(&self, key: RingKey, zone: Option<ZoneId>) -> RingKey {
+        self.ring().map_or(key, |ring| ring.key_in_zone(key, zone))
     }
 
     /// Whether this node should work on `key`. False while the cluster has no active member.
@@ -119,25 +126,18 @@ impl OwnershipSnapshot {
             .map_or(0, |membership| membership.fingerprint)
     }
 
-    /// Whether this snapshot is still valid for the given active members (sorted by name), pins and
-    /// admission.
-    pub(super) fn is_current<'a>(
-        &self,
-        active: impl Iterator<Item = &'a str>,
-        pins: &Pins,
-        is_working: bool,
-    ) -> bool {
+    /// Whether this snapshot is still valid for the given layout and admission.
+    pub(super) fn is_current(&self, layout: &RingLayout, is_working: bool) -> bool {
         self.membership.as_ref().is_some_and(|membership| {
-            let ring = &membership.ring;
-            membership.is_working == is_working
-                && ring.pins() == pins
-                && ring.members().iter().eq(active)
+            membership.is_working == is_working && membership.ring.layout() == layout
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ring::Pins;
+
     use super::*;
 
     fn member_snapshot(me: &str, members: &[&str], is_working: bool) -> OwnershipSnapshot {
@@ -167,12 +167,34 @@ mod tests {
     #[test]
     fn snapshot_is_stale_only_if_ownership_changes() {
         let owners = member_snapshot("a", &["b", "a"], true);
-        let none = Pins::default();
-        let some = "1\n0000000000000001, b".parse().unwrap();
-        assert!(owners.is_current(["a", "b"].into_iter(), &none, true));
-        assert!(!owners.is_current(["a"].into_iter(), &none, true));
-        assert!(!owners.is_current(["a", "b"].into_iter(), &some, true));
-        assert!(!owners.is_current(["a", "b"].into_iter(), &none, false));
-        assert!(!OwnershipSnapshot::alone().is_current([].into_iter(), &none, true));
+        let same = layout("ab", None, "0");
+        assert!(owners.is_current(&same, true));
+        assert!(!owners.is_current(&same, false));
+        assert!(!OwnershipSnapshot::alone().is_current(&layout("", None, "0"), true));
+        for other in [
+            layout("a", None, "0"),
+            layout("ab", None, "1\n0000000000000001, b"),
+            layout("ab", Some("east"), "0"),
+        ] {
+            assert!(!owners.is_current(&other, true));
+            let other = OwnershipSnapshot::member("a".to_owned(), Ring::from_layout(other), true);
+            assert_ne!(owners.fingerprint(), other.fingerprint());
+        }
+    }
+
+    #[test]
+    fn fingerprint_without_zones_matches_that_of_older_versions() {
+        let expected = xxh64(b"b", xxh64(b"a", xxh64(b"0", 0)));
+        assert_eq!(
+            member_snapshot("a", &["a", "b"], true).fingerprint(),
+            expected
+        );
+    }
+
+    fn layout(members: &str, zone: Option<&str>, pins: &str) -> RingLayout {
+        let members = members
+            .chars()
+            .map(|name| (name.to_string(), zone.map(ZoneId::from_name)));
+        RingLayout::new(members, pins.parse::<Pins>().unwrap())
     }
 }

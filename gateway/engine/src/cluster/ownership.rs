@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use ring::{Pins, Ring, RingKey};
+use ring::{Ring, RingKey, RingLayout};
 
 /// The current and previous owner of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,8 +17,7 @@ pub struct KeyOwnership {
 /// The members before the last change. Their ring is large, so it is rebuilt on demand.
 #[derive(Clone, Debug)]
 pub(super) struct PreviousRing {
-    members: Vec<String>,
-    pins: Pins,
+    layout: RingLayout,
     until: SystemTime,
 }
 
@@ -27,21 +26,22 @@ impl PreviousRing {
     pub(super) fn if_changed(ring: &Ring, next: &Ring) -> Option<Self> {
         let is_change = !ring.members().is_empty() && ring.members() != next.members();
         is_change.then(|| Self {
-            members: ring.members().to_vec(),
-            pins: ring.pins().clone(),
+            layout: ring.layout().clone(),
             until: SystemTime::now(),
         })
     }
 
     /// The previous owner of a key, and when the ring was replaced.
     pub(super) fn owner(&self, key: RingKey) -> Option<(String, SystemTime)> {
-        let ring = Ring::new(self.members.iter().cloned()).pinning(&self.pins);
+        let ring = Ring::from_layout(self.layout.clone());
         Some((ring.owner(key)?.to_owned(), self.until))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ring::Pins;
+
     use super::*;
 
     #[test]

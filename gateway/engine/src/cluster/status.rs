@@ -6,7 +6,7 @@ use ring::{Health, Member, State, View};
 use serde::Serialize;
 
 use super::{
-    Quorum, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
+    Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
     withdrawal::MemberCondition,
 };
 
@@ -25,6 +25,9 @@ pub struct PeerStatus {
     /// The address on which it accepts data from peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_addr: Option<String>,
+    /// The availability zone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// The Corten version.
     pub version: String,
     /// The hash of its configuration.
@@ -79,16 +82,20 @@ pub struct ClusterStatus {
     pub member_problems: Vec<String>,
     /// By how many seconds the clocks of members are ahead of this node's, if they differ.
     pub clock_skew_seconds: BTreeMap<String, i64>,
+    /// The availability zones, if any member has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zones: Option<ZoneStatus>,
     /// The live members.
     pub peers: Vec<PeerStatus>,
 }
 
 impl PeerStatus {
-    pub(super) fn from_member(member: &Member, me: &str) -> Self {
+    pub(super) fn from_member(member: &Member, view: &View) -> Self {
         Self {
             name: member.name.clone(),
             addr: member.gossip.to_string(),
-            is_self: member.name == me,
+            is_self: member.name == view.me(),
+            zone: view.zone(&member.name).map(str::to_owned),
             state: alloy_state(member.state),
             peer_addr: member.peer.map(|address| address.to_string()),
             version: member.version.clone(),
@@ -154,9 +161,10 @@ impl ClusterStatus {
             member_problems,
             clock_skew_seconds,
             pinned: view.pins().len(),
+            zones: None,
             peers: view
                 .members()
-                .map(|member| PeerStatus::from_member(member, view.me()))
+                .map(|member| PeerStatus::from_member(member, view))
                 .collect(),
         }
     }

@@ -125,17 +125,22 @@ fn list_faults(cluster_status: &ClusterStatus) -> Vec<String> {
 
 /// Conditions that are normal during a rollout, or if nodes differ on purpose.
 fn list_remarks(cluster_status: &ClusterStatus) -> Vec<String> {
-    match cluster_status.configurations.len() {
+    let mut remarks = match cluster_status.configurations.len() {
         0 | 1 => Vec::new(),
         many => vec![format!(
             "Members run {many} different configurations. This is expected during a rollout."
         )],
+    };
+    if let Some(zones) = &cluster_status.zones {
+        remarks.extend(zones.summary.clone());
     }
+    remarks
 }
 
 fn member_row(peer: PeerStatus) -> MemberRow {
     MemberRow {
         name: peer.name,
+        zone: peer.zone,
         address: peer.addr,
         is_self: peer.is_self,
         state: peer.state.to_owned(),

@@ -8,6 +8,7 @@ use engine::{
         Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, Payload, ProfileContent,
         PyroscopePayload, Refusal, offload,
     },
+    cluster::RingKey,
     graph::{ComponentContext, ComponentError, ErrorContext, Fanout},
 };
 use http::HeaderMap;
@@ -260,6 +261,7 @@ impl Scraper for ProfileScrapeJob {
     async fn forward(
         &self,
         target: &ResolvedTarget,
+        _key: RingKey,
         state: &mut TargetState,
         stop: &CancellationToken,
     ) -> u64 {

@@ -7,6 +7,7 @@ use support::scrape::{
     planner::ResolvedTargets,
     target::{
         ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, target_address,
+        target_zone,
     },
 };
 
@@ -93,6 +94,7 @@ fn resolve_target(
     let labels = owned_labels(public.map(|(name, value)| (*name, *value)).collect());
     Ok(ResolvedTarget {
         job: None,
+        zone: target_zone(target),
         url,
         interval: arguments.scrape_interval,
         timeout: arguments.scrape_timeout + wait,

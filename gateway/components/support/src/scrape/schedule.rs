@@ -55,6 +55,7 @@ pub trait Scraper: Send + Sync + 'static {
     fn complete(
         &self,
         _target: &ResolvedTarget,
+        _key: RingKey,
         _memory: &mut Self::Memory,
         _duration: Duration,
         _stop: &CancellationToken,
@@ -62,10 +63,11 @@ pub trait Scraper: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Forwards the scrape result and returns its size in bytes.
+    /// Forwards the scrape result and returns its size in bytes. This node owns the target by `key`.
     fn forward(
         &self,
         target: &ResolvedTarget,
+        key: RingKey,
         memory: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> impl Future<Output = u64> + Send;
@@ -220,6 +222,8 @@ struct ScrapeLoops<W: Scraper> {
 struct PlannedTarget<W> {
     target: ResolvedTarget,
     work: Arc<W>,
+    key_without_zone: RingKey,
+    /// The key on the current ring.
     key: RingKey,
     /// Whether this node owns the target.
     is_owned: bool,
@@ -233,6 +237,7 @@ struct EndedLoop<M> {
 
 struct RunningTarget<W> {
     target: ResolvedTarget,
+    key: RingKey,
     work: watch::Sender<Arc<W>>,
     aborted: CancellationToken,
     released: CancellationToken,
@@ -244,6 +249,7 @@ impl<W> RunningTarget<W> {
     /// Whether the running loop matches the desired target.
     fn is(&self, wanted: &PlannedTarget<W>) -> bool {
         wanted.is_owned
+            && self.key == wanted.key
             && Arc::ptr_eq(&self.work.borrow(), &wanted.work)
             && self.target == wanted.target
     }
@@ -266,9 +272,11 @@ impl<W: Scraper> ScrapeLoops<W> {
         let targets = plan.iter().map(|(target, _)| target.clone()).collect();
         let wanted = plan.into_iter().map(|(target, work)| {
             let hash = target.hash();
-            let key = self.wanted.get(&hash).map(|known| known.key);
+            let key = self.wanted.get(&hash).map(|known| known.key_without_zone);
+            let key = key.unwrap_or_else(|| target.key(self.ctx.id()));
             let wanted = PlannedTarget {
-                key: key.unwrap_or_else(|| target.key(self.ctx.id())),
+                key_without_zone: key,
+                key,
                 is_owned: false,
                 target,
                 work,
@@ -284,12 +292,20 @@ impl<W: Scraper> ScrapeLoops<W> {
     /// Starts loops for owned targets and cancels the rest. Returns the state that is no longer
     /// needed.
     async fn reconcile(&mut self) -> Vec<W::Memory> {
-        let keys: Vec<RingKey> = self.wanted.values().map(|wanted| wanted.key).collect();
-        let (owned, lease) = self.shard.acquire_with_lease(&keys).await;
+        let keys: Vec<_> = self
+            .wanted
+            .values()
+            .map(|wanted| (wanted.key_without_zone, wanted.target.zone))
+            .collect();
+        let (assigned, lease) = self.shard.acquire_with_lease(&keys).await;
         let previous = std::mem::replace(&mut self.lease, lease);
-        for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
-            wanted.is_owned = is_owned || wanted.target.is_host_local();
+        for (wanted, assigned) in self.wanted.values_mut().zip(assigned) {
+            wanted.key = assigned.key;
+            wanted.is_owned = assigned.is_owned || wanted.target.is_host_local();
         }
+        let sharded = self.wanted.values().filter(|it| !it.target.is_host_local());
+        self.shard
+            .record_target_zones(sharded.map(|it| (it.key, it.target.zone)));
 
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
         let others = others.filter_map(|(hash, it)| Some((*hash, self.shard.other_owner(it.key)?)));
@@ -345,7 +361,9 @@ impl<W: Scraper> ScrapeLoops<W> {
     }
 
     fn start(&mut self, hash: u64, schedule: Option<TargetSchedule>) -> Option<W::Memory> {
-        let PlannedTarget { target, work, .. } = self.wanted.get(&hash)?;
+        let PlannedTarget {
+            target, work, key, ..
+        } = self.wanted.get(&hash)?;
         let previous = self.pool.with(|memories| memories.remove(&hash));
         let (memory, gone) = work.begin(target, previous);
         let (work_sender, latest_work) = watch::channel(work.clone());
@@ -354,7 +372,8 @@ impl<W: Scraper> ScrapeLoops<W> {
             aborted: self.stop.child_token(),
             ctx: self.ctx.clone(),
             work: work.clone(),
-            load_meter: self.workload.load_meter(target.key(self.ctx.id())),
+            load_meter: self.workload.load_meter(*key),
+            key: *key,
             target: target.clone(),
             statuses: self.statuses.clone(),
             hash,
@@ -366,6 +385,7 @@ impl<W: Scraper> ScrapeLoops<W> {
         let released = CancellationToken::new();
         let running = RunningTarget {
             target: target.clone(),
+            key: *key,
             work: work_sender,
             aborted: scrape_loop.aborted.clone(),
             released: released.clone(),

@@ -1,13 +1,16 @@
 //! A resolved scrape target: its URL, timing and labels.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
     time::Duration,
 };
 
 use engine::{
-    cluster::RingKey, discovery::Target, graph::ComponentError, telemetry::IN_PROCESS_ADDRESS,
+    cluster::{RingKey, ZoneId},
+    discovery::Target,
+    graph::ComponentError,
+    telemetry::IN_PROCESS_ADDRESS,
 };
 use http::{Uri, uri::InvalidUri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -47,6 +50,8 @@ pub struct ResolvedTarget {
     /// series.
     pub job: Option<Arc<str>>,
     pub url: Uri,
+    /// The availability zone.
+    pub zone: Option<ZoneId>,
     pub interval: Duration,
     pub timeout: Duration,
     /// Sorted labels, excluding those that start with `__`.
@@ -88,8 +93,14 @@ impl ResolvedTarget {
         xxh64(&bytes, 0)
     }
 
-    /// The cluster ring key. It uses the component and URL, so that a label change does not move
-    /// the target.
+    /// Chooses between this target's zone and a duplicate's, regardless of their order. Kubernetes
+    /// discovery gives a zone to only some ports of a pod.
+    pub fn merge_zone(&mut self, duplicate: &Self) {
+        self.zone = self.zone.max(duplicate.zone);
+    }
+
+    /// The cluster ring key without a zone. It uses the component and URL, so that a label change does
+    /// not move the target.
     pub fn key(&self, component: &str) -> RingKey {
         RingKey::from_identity(format!("{component}\n{}", self.url).as_bytes())
     }
@@ -99,13 +110,18 @@ impl ResolvedTarget {
 pub fn partition_resolved(
     resolved: impl Iterator<Item = Result<ResolvedTarget, ComponentError>>,
 ) -> (Vec<ResolvedTarget>, Vec<String>) {
-    let mut targets = Vec::new();
+    let mut targets: Vec<ResolvedTarget> = Vec::new();
     let mut faults = Vec::new();
-    let mut seen = HashSet::new();
+    let mut seen = HashMap::new();
     for target in resolved {
         match target {
-            Ok(target) if seen.insert(target.hash()) => targets.push(target),
-            Ok(_) => {}
+            Ok(target) => {
+                let index: usize = *seen.entry(target.hash()).or_insert(targets.len());
+                match targets.get_mut(index) {
+                    Some(first) => first.merge_zone(&target),
+                    None => targets.push(target),
+                }
+            }
             Err(fault) => faults.push(fault.to_string()),
         }
     }
@@ -115,6 +131,13 @@ pub fn partition_resolved(
 /// Returns a label's value unless it is missing or empty.
 pub fn non_empty_label<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
     target.get(name).filter(|value| !value.is_empty())
+}
+
+/// Returns the target's availability zone.
+pub fn target_zone(target: &Target) -> Option<ZoneId> {
+    non_empty_label(target, "__zone__")
+        .or_else(|| non_empty_label(target, "__meta_kubernetes_endpointslice_endpoint_zone"))
+        .map(ZoneId::from_name)
 }
 
 /// Returns the target's `__address__`.

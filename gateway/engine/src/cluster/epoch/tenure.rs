@@ -75,6 +75,10 @@ impl KeyTenure {
         time: SystemTime,
     ) {
         self.record_move(me, old, new, epoch);
+        // State does not follow a target whose key changes, so it is stale at once.
+        if old.is_some_and(|old| changes_zones(old, new)) {
+            self.record_release(time);
+        }
 
         let has_peers = new.members().iter().any(|member| member != me);
         let had_peers = std::mem::replace(&mut self.had_peers, has_peers);
@@ -97,6 +101,7 @@ impl KeyTenure {
         new: &Ring,
         epoch: u64,
     ) {
+        let old = old.filter(|old| !changes_zones(old, new));
         let previous = old.and_then(|ring| {
             let index = ring.members().iter().position(|member| member == me)?;
             Some((Arc::new(ring.clone()), index))
@@ -139,9 +144,17 @@ impl KeyTenure {
     }
 }
 
-/// Whether keys can move to a member of both rings: only from members that leave, or through pins.
+/// Whether all keys count as moved, because targets may have other keys in the two rings.
+fn changes_zones(from: &Ring, to: &Ring) -> bool {
+    from.layout().has_other_zones(to.layout())
+}
+
+/// Whether keys can move to a member of both rings: only from members that leave, through pins, or
+/// through a change of zones.
 fn frees_keys(from: &Ring, to: &Ring) -> bool {
-    from.pins() != to.pins() || from.members().iter().any(|member| !to.contains(member))
+    from.pins() != to.pins()
+        || changes_zones(from, to)
+        || from.members().iter().any(|member| !to.contains(member))
 }
 
 /// Whether keys can move from another member to this node.
@@ -156,6 +169,8 @@ fn unix_nanoseconds(time: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use ring::{Pins, RingLayout, ZoneId};
+
     use super::*;
 
     #[test]
@@ -203,6 +218,56 @@ mod tests {
                 assert_eq!(
                     tenure.owned_since(key),
                     elsewhere.map_or(0, |last| last as u64 + 1)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn targets_that_move_through_zones_wait_for_their_previous_owner() {
+        // Each member is a name and an optional zone. The flag is whether all keys count as moved.
+        let history = [
+            ("a b c", false),
+            ("a1 b1 c2", true),
+            ("a1 c2", false),
+            ("a1 b2 c2", false),
+            ("a1", false),
+            ("a1 b1 c2", false),
+            ("a1 b2 c2", true),
+            ("a1 b2 c", true),
+        ];
+        let rings = history.map(|(members, _)| {
+            let members = members.split(' ').map(|member| {
+                let (name, zone) = member.split_at(1);
+                (
+                    name.to_owned(),
+                    (!zone.is_empty()).then(|| ZoneId::from_name(zone)),
+                )
+            });
+            Ring::from_layout(RingLayout::new(members, Pins::default()))
+        });
+        let key = |ring: &Ring, target: u32| {
+            let zone = ZoneId::from_name(&(target % 3).to_string());
+            ring.key_in_zone(RingKey::from_identity(&target.to_be_bytes()), Some(zone))
+        };
+        let owns = |ring: &Ring, target| ring.owner(key(ring, target)) == Some("a");
+
+        let mut tenure = KeyTenure::default();
+        let mut all_moved = 0;
+        for (epoch, ring) in rings.iter().enumerate().skip(1) {
+            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(epoch as u64);
+            tenure.record_handover("a", Some(&rings[epoch - 1]), ring, epoch as u64, time);
+            if history[epoch].1 {
+                all_moved = epoch;
+                assert_eq!(tenure.last_takeover().stale_before, unix_nanoseconds(time));
+            }
+            for target in (0..200).filter(|target| owns(ring, *target)) {
+                let elsewhere = rings[..epoch].iter().rposition(|ring| !owns(ring, target));
+                let expected = elsewhere.map_or(0, |last| last + 1).max(all_moved);
+                assert_eq!(
+                    tenure.owned_since(key(ring, target)),
+                    expected as u64,
+                    "{epoch}"
                 );
             }
         }

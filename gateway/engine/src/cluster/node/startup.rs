@@ -85,7 +85,7 @@ impl ClusterNode {
             certificate: Some(identity.fingerprint().0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let cluster = Cluster::join(joined, &transport).await;
+        let cluster = Cluster::join_in_zone(joined, options.zone, &transport).await;
         let cluster = Arc::new(cluster.context("cannot join the cluster")?);
 
         let mut tasks = JoinSet::new();
@@ -164,6 +164,7 @@ impl ClusterNode {
             views: cluster.views(),
             admission: Mutex::new(admission),
             audits: Mutex::default(),
+            localities: Mutex::default(),
             transport: environment.transport,
             owners: watch::Sender::new(Arc::new(initial)),
             previous: Mutex::default(),
@@ -193,7 +194,9 @@ impl ClusterNode {
         let (stalls, stall_gate) = StallDetector::with_gate();
         tasks.spawn(handovers.restore(saved, stalls).await);
 
-        if !environment.balance_interval.is_zero() {
+        if environment.balance_interval.is_zero() {
+            tasks.spawn(balance::remove_cross_zone_pins(shared.clone()));
+        } else {
             self.workload = Workload::counting();
             tasks.spawn(balance::run(
                 cluster,

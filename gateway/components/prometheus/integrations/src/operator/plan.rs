@@ -152,11 +152,17 @@ impl ScraperCache {
 
         for (job, discovered) in jobs {
             names.insert(job.name.clone());
-            let mut targets = BTreeMap::new();
+            let mut targets = BTreeMap::<u64, ResolvedTarget>::new();
             for target in discovered {
                 match resolve_target(&job, &target, (&mut set, &mut scratch)) {
                     None => {}
-                    Some(Ok(target)) => drop(targets.insert(target.hash(), target)),
+                    Some(Ok(mut target)) => {
+                        let hash = target.hash();
+                        if let Some(duplicate) = targets.get(&hash) {
+                            target.merge_zone(duplicate);
+                        }
+                        targets.insert(hash, target);
+                    }
                     Some(Err(error)) => drop(faults.insert(job.name.clone(), error.to_string())),
                 }
             }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::BatchRouting,
-    cluster::PeerRequest,
+    cluster::{PeerRequest, RingKey},
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
@@ -284,11 +284,12 @@ impl Scraper for JobContext {
     async fn complete(
         &self,
         target: &ResolvedTarget,
+        key: RingKey,
         collector: &mut Self::Memory,
         duration: Duration,
         stop: &CancellationToken,
     ) -> Result<(), ComponentError> {
-        let Err(failure) = self.forward_if_combined(target, collector, stop).await else {
+        let Err(failure) = self.forward_if_combined(target, key, collector, stop).await else {
             return Ok(());
         };
         self.add_report(target, collector, &Err(failure.clone()), duration);
@@ -302,10 +303,11 @@ impl Scraper for JobContext {
     async fn forward(
         &self,
         target: &ResolvedTarget,
+        key: RingKey,
         collector: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> u64 {
-        let routing = self.routing_of(target);
+        let routing = self.routing_of(target, key);
         self.deliver(collector, routing, target.interval, stop)
             .await
     }

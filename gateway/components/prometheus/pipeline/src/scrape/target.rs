@@ -7,6 +7,7 @@ use support::{
     duration,
     scrape::target::{
         ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, target_address,
+        target_zone,
     },
 };
 
@@ -91,6 +92,7 @@ pub fn resolve_one(
     discovered.insert("__metrics_path__", path);
     Ok(ResolvedTarget {
         job: None,
+        zone: target_zone(target),
         interval,
         timeout,
         labels: owned_labels(labels),

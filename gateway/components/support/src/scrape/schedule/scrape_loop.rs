@@ -6,7 +6,7 @@ use std::{
 };
 
 use engine::{
-    cluster::LoadMeter,
+    cluster::{LoadMeter, RingKey},
     graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
 };
 use tokio::{
@@ -58,6 +58,7 @@ pub(super) struct ScrapeLoop<W: Scraper> {
     pub(super) load_meter: LoadMeter,
     pub(super) statuses: Arc<TargetStatuses>,
     pub(super) target: ResolvedTarget,
+    pub(super) key: RingKey,
     pub(super) hash: u64,
     /// The hash that determines the offset in the interval.
     pub(super) offset_seed: u64,
@@ -157,7 +158,8 @@ impl<W: Scraper> ScrapeLoop<W> {
             let took = started.elapsed();
             if result.is_ok() {
                 let latest = self.latest_work.borrow().clone();
-                result = Box::pin(latest.complete(&self.target, &mut memory, took, stop)).await;
+                result = Box::pin(latest.complete(&self.target, self.key, &mut memory, took, stop))
+                    .await;
             }
 
             let id = self.ctx.id();
@@ -186,7 +188,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                 }
             }
             let output = self.latest_work.borrow().clone();
-            let bytes = Box::pin(output.forward(&self.target, &mut memory, stop)).await;
+            let bytes = Box::pin(output.forward(&self.target, self.key, &mut memory, stop)).await;
             self.load_meter.add(bytes);
         }
     }

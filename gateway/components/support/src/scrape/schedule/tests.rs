@@ -42,7 +42,13 @@ impl Scraper for SlowScraper {
         Ok(())
     }
 
-    async fn forward(&self, _: &ResolvedTarget, path: &mut String, _: &CancellationToken) -> u64 {
+    async fn forward(
+        &self,
+        _: &ResolvedTarget,
+        _: RingKey,
+        path: &mut String,
+        _: &CancellationToken,
+    ) -> u64 {
         self.record("forward", path);
         0
     }
@@ -92,6 +98,7 @@ impl TestScheduler {
         let plan = paths.iter().map(|path| {
             let target = ResolvedTarget {
                 job: None,
+                zone: None,
                 url: format!("http://127.0.0.1{path}").parse().unwrap(),
                 interval: INTERVAL,
                 timeout: INTERVAL,

@@ -2,8 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use engine::batch::{
-    Batch, BatchContext, BatchRouting, MemoryBudget, Payload, Refusal, RefusalCause, RefusalKind,
+use engine::{
+    batch::{
+        Batch, BatchContext, BatchRouting, MemoryBudget, Payload, Refusal, RefusalCause,
+        RefusalKind,
+    },
+    cluster::RingKey,
 };
 use support::scrape::target::ResolvedTarget;
 use tokio_util::sync::CancellationToken;
@@ -28,9 +32,9 @@ impl RefusedSamples {
 }
 
 impl JobContext {
-    pub(super) fn routing_of(&self, target: &ResolvedTarget) -> BatchRouting {
+    pub(super) fn routing_of(&self, target: &ResolvedTarget, key: RingKey) -> BatchRouting {
         if self.is_sharded && !target.is_host_local() {
-            BatchRouting::Key(target.key(self.ctx.id()))
+            BatchRouting::Key(key)
         } else {
             BatchRouting::Untracked
         }
@@ -41,6 +45,7 @@ impl JobContext {
     pub(super) async fn forward_if_combined(
         &self,
         target: &ResolvedTarget,
+        key: RingKey,
         collector: &mut ScrapeCollector,
         stop: &CancellationToken,
     ) -> Result<(), ScrapeError> {
@@ -49,7 +54,7 @@ impl JobContext {
         };
 
         let plans = collector.plan_batches(usize::MAX, false);
-        let routing = self.routing_of(target);
+        let routing = self.routing_of(target, key);
         match Box::pin(self.send_batches(collector, plans, routing, target.interval, stop)).await {
             Ok(_) => {}
             Err(refused) if refused.lacks_memory() => {
