@@ -278,3 +278,7 @@ upgrade: tested
 	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
 	for old in $(or $(lastword $(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)); do \
 	  PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $$old; done
+
+zones: tested
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
+	$(E2E)/prometheus/run $(TESTED) zones $(abspath $(lastword $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)))) $(ARGS)

@@ -148,6 +148,23 @@ mod tests {
     }
 
     #[test]
+    fn zone_label_overrides_the_discovered_zone_and_survives_deduplication() {
+        let plain = r#"__address__ = "a""#;
+        let discovered = format!(r#"{plain}, __meta_kubernetes_endpointslice_endpoint_zone = "x""#);
+        for (targets, zone) in [
+            (format!("{{{plain}}}"), None),
+            (format!(r#"{{{discovered}, __zone__ = ""}}"#), Some("x")),
+            (format!(r#"{{{discovered}, __zone__ = "y"}}"#), Some("y")),
+            (format!("{{{plain}}}, {{{discovered}}}"), Some("x")),
+            (format!("{{{discovered}}}, {{{plain}}}"), Some("x")),
+        ] {
+            let (resolved, _) = resolve_text(&targets, "");
+            let expected = zone.map(engine::cluster::ZoneId::from_name);
+            assert_eq!(resolved[0].zone, expected, "{targets}");
+        }
+    }
+
+    #[test]
     fn urls_match_alloy() {
         let local = r#"{"__address__" = "localhost:9090"}"#;
         let expected = [
