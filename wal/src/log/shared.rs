@@ -46,7 +46,7 @@ pub(crate) struct SharedState {
     /// Whether the writer has been notified of unwritten progress.
     progress_scheduled: AtomicBool,
     /// Whether the writer has been notified of changed counters.
-    counters_scheduled: AtomicBool,
+    pub(crate) counters_scheduled: AtomicBool,
     closed: AtomicBool,
 }
 

@@ -27,7 +27,7 @@ use crate::log::metrics::WalMetrics;
 use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
 use crate::log::stats::QueueStats;
-use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
+use crate::options::{COUNTS_DELAY, FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::park_hook::{PARK_INTERVAL, run_park_hook};
 use crate::store::StoreError;
 use crate::store::disk::DiskSpace;
@@ -331,6 +331,7 @@ impl WalWriter {
 
     /// Writes a group together with all progress, and makes it visible to readers.
     fn write(&mut self, mut group: CommitGroup) -> Result<(), CommitError> {
+        let expects_counters = self.shared.counters_scheduled.load(Ordering::Acquire);
         let mut changes = self.collect_changes(Some(&group));
         let keys = std::mem::take(&mut group.keys);
         let first_sequence = group
@@ -375,10 +376,6 @@ impl WalWriter {
         self.trimmer.record_trims(&mut index, &changes.trims);
         drop(index);
 
-        for reader in readers {
-            reader.notify_one();
-        }
-
         // Before the metrics, whose change schedules the watermark's fsync.
         self.high_watermark.set(durable, group.records.len() as u64);
 
@@ -389,6 +386,19 @@ impl WalWriter {
         WalMetrics::add(&metrics.bytes, group.bytes);
 
         self.space.wrote(group.bytes);
+
+        // Callers that change a counter after each commit would otherwise wake the writer each time.
+        if expects_counters {
+            self.shared
+                .counters_scheduled
+                .store(true, Ordering::Release);
+            self.expect_progress(COUNTS_DELAY);
+        }
+
+        // Just before the replies, so that one wakeup of the runtime serves both.
+        for reader in readers {
+            reader.notify_one();
+        }
         Ok(())
     }
 

@@ -79,17 +79,36 @@ async fn increment_without_a_commit_is_persisted() {
     let refused = log.open_counter("refused").unwrap();
     for count in 1..=2 {
         refused.add(1);
-        let is_written = || {
-            let copied = super::folder();
-            super::copy(folder.path(), copied.path());
-            open(copied.path()).open_counter("refused").unwrap().get() == count
-        };
-        let written = async {
-            while !is_written() {
-                tokio::time::sleep(crate::PROGRESS_DELAY).await;
-            }
-        };
-        let limit = std::time::Duration::from_secs(60);
-        tokio::time::timeout(limit, written).await.unwrap();
+        wait_for_stored_count(folder.path(), "refused", count).await;
     }
+}
+
+#[tokio::test]
+async fn increment_after_each_commit_is_persisted() {
+    let folder = folder();
+    let log = open(folder.path());
+    let accepted = log.open_counter("accepted").unwrap();
+    let a = queue(&log, "a");
+    for count in [5, 10] {
+        for number in 0..5 {
+            log.commit(vec![append(&[&a], number, 10)]).await.unwrap();
+            accepted.add(1);
+        }
+        wait_for_stored_count(folder.path(), "accepted", count).await;
+    }
+}
+
+async fn wait_for_stored_count(directory: &std::path::Path, counter: &str, count: u64) {
+    let is_written = || {
+        let copied = folder();
+        copy(directory, copied.path());
+        open(copied.path()).open_counter(counter).unwrap().get() == count
+    };
+    let written = async {
+        while !is_written() {
+            tokio::time::sleep(crate::PROGRESS_DELAY).await;
+        }
+    };
+    let limit = std::time::Duration::from_secs(60);
+    tokio::time::timeout(limit, written).await.unwrap();
 }
