@@ -23,6 +23,15 @@ pub trait PeerHandler: Send + Sync + 'static {
         request: PeerRequest,
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_>;
+
+    /// Like [`PeerHandler::handle`], for one of several requests of a call. They are polled in turn.
+    fn handle_batched(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
+        self.handle(request, reservation)
+    }
 }
 
 /// This node's handlers by component ID.

@@ -449,12 +449,17 @@ impl PeerServer {
             .into_iter()
             .find_map(OtlpPayload::shard_compression)
             .cloned();
+        let is_batched = requests.len() > 1;
         let tasks = requests.into_iter().map(|request| {
             let reservation = reservation.clone();
             async move {
                 let request = request?;
                 let handler = self.handlers.find(&request.component)?;
-                handler.handle(request, reservation).await
+                if is_batched {
+                    handler.handle_batched(request, reservation).await
+                } else {
+                    handler.handle(request, reservation).await
+                }
             }
         });
         let results = join_all(tasks).await;

@@ -415,12 +415,12 @@ impl ShardRouter {
         Ok(AcceptedBatch::new(rejected, message))
     }
 
-    /// Stores a shard from a peer. It is never forwarded again, even if this node's ring differs.
-    async fn receive(
+    /// Validates a shard from a peer.
+    async fn read_peer_shard(
         &self,
         request: PeerRequest,
         reservation: Option<Arc<MemoryReservation>>,
-    ) -> Result<PeerAck, Refusal> {
+    ) -> Result<Batch, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
             let message = format!("this node does not accept {signal}; {OTHER_CONFIGURATION}");
@@ -446,9 +446,6 @@ impl ShardRouter {
             None => self.format.decode(signal, request.body),
         };
         let payload = payload.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
-        // Lets the other shards of the call be validated first. Their commits then follow each other
-        // closely enough to share an fsync.
-        yield_now().await;
 
         let context = BatchContext {
             tenant: request.tenant,
@@ -457,9 +454,14 @@ impl ShardRouter {
             reservation,
             ..BatchContext::default()
         };
+        Ok(Batch { context, payload })
+    }
+
+    /// Stores a shard from a peer. It is never forwarded again, even if this node's ring differs.
+    async fn store_peer_shard(&self, shard: Batch) -> Result<PeerAck, Refusal> {
         let AcceptedBatch {
             rejected, message, ..
-        } = self.store(Batch { context, payload }).await?;
+        } = self.store(shard).await?;
         Ok(PeerAck { rejected, message })
     }
 }
@@ -470,7 +472,24 @@ impl PeerHandler for ShardRouter {
         request: PeerRequest,
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_> {
-        Box::pin(self.receive(request, reservation))
+        Box::pin(async move {
+            let shard = self.read_peer_shard(request, reservation).await?;
+            self.store_peer_shard(shard).await
+        })
+    }
+
+    fn handle_batched(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<MemoryReservation>>,
+    ) -> PeerFuture<'_> {
+        Box::pin(async move {
+            let shard = self.read_peer_shard(request, reservation).await?;
+            // Lets the other shards be validated first, so that the commits follow each other closely
+            // enough to share an fsync. It costs a system call and wakes another thread.
+            yield_now().await;
+            self.store_peer_shard(shard).await
+        })
     }
 }
 
