@@ -30,6 +30,7 @@ mod supervise;
 mod temporality_order;
 mod tenant_flow;
 mod test_mode;
+mod trace_routing;
 mod update;
 mod upstream;
 

@@ -35,6 +35,7 @@ use super::{
     temporality_order::misplaced_temporality_processors,
     tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
     test_mode::TestMode,
+    trace_routing::needless_trace_routing,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 
@@ -198,6 +199,10 @@ impl<'a> GraphBuilder<'a> {
                 .extend(unassigned_tenants(&nodes, &self.tenant_roles));
             self.diagnostics
                 .extend(misplaced_temporality_processors(&nodes));
+            // Such a configuration is correct, so a running process does not log the hint.
+            if self.validation.is_some() {
+                self.diagnostics.extend(needless_trace_routing(&nodes));
+            }
         }
     }
 

@@ -57,7 +57,7 @@ fn is_routing_connector(name: &str) -> bool {
 }
 
 /// An expression counts as enabled, because it can have another value where the configuration runs.
-fn may_be_clustered(node: &PlannedNode) -> bool {
+pub(super) fn may_be_clustered(node: &PlannedNode) -> bool {
     let blocks = node.block.body.blocks();
     blocks
         .filter(|block| block.name.dotted() == "clustering")

@@ -429,3 +429,72 @@ otelcol.exporter.loki "out" { forward_to = [] }
         "{found}"
     );
 }
+
+#[test]
+fn routing_by_trace_id_gets_a_hint_unless_whole_traces_may_be_needed() {
+    let components = r#"
+        otelcol.exporter.otlphttp "out" {
+            client { endpoint = "http://tempo:4318" }
+        }
+        otelcol.processor.batch "to_graph" {
+            output { traces = [otelcol.connector.servicegraph.graph.input] }
+        }
+        otelcol.connector.servicegraph "graph" {
+            output { metrics = [otelcol.exporter.otlphttp.out.input] }
+        }
+        declare "sampler" {
+            argument "next" { }
+            otelcol.processor.tail_sampling "all" {
+                policy {
+                    name = "all"
+                    type = "always_sample"
+                }
+                output { traces = argument.next.value }
+            }
+            export "input" { value = otelcol.processor.tail_sampling.all.input }
+        }
+        sampler "local" { next = [otelcol.exporter.otlphttp.out.input] }
+        import.http "library" { url = "http://127.0.0.1:1/library.alloy" }
+        library.pipeline "unread" { }
+    "#;
+    let enabled = "enabled = true";
+    let to_exporter = "traces = [otelcol.exporter.otlphttp.out.input]";
+    for (clustering, output, has_hint) in [
+        (enabled, to_exporter, true),
+        ("enabled = false", to_exporter, false),
+        ("enabled = true\ntraces_by = \"none\"", to_exporter, false),
+        (
+            "enabled = true\ntraces_by = \"trace_id\"",
+            to_exporter,
+            false,
+        ),
+        (
+            enabled,
+            "traces = []\nlogs = [otelcol.exporter.otlphttp.out.input]",
+            false,
+        ),
+        (
+            enabled,
+            "traces = [otelcol.processor.batch.to_graph.input]",
+            false,
+        ),
+        (enabled, "traces = [sampler.local.input]", false),
+        (enabled, "traces = [library.pipeline.unread.input]", false),
+    ] {
+        let receiver = format!(
+            "otelcol.receiver.otlp \"in\" {{\ngrpc {{ }}\nclustering {{\n{clustering}\n}}\noutput {{\n{output}\n}}\n}}"
+        );
+        let files = [SourceFile::new(
+            "t.alloy",
+            format!("{receiver}{components}"),
+        )];
+        let found = app::check(Stability::GenerallyAvailable, &files);
+        let report = found.render();
+        assert!(!found.has_errors(), "{report}");
+        assert_eq!(
+            report.contains("needs whole traces"),
+            has_hint,
+            "{receiver}"
+        );
+    }
+}

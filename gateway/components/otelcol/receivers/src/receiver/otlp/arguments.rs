@@ -52,7 +52,8 @@ pub struct ClusteringBlock {
     #[attr(default = ShardingKey::Resource)]
     metrics_by: ShardingKey,
     /// The routing key for spans: `trace_id`, `resource`, `service`, or `none` to keep them on the
-    /// node that received them.
+    /// node that received them. `trace_id` costs the most, and only tail sampling and service graphs
+    /// need it.
     #[attr(default = ShardingKey::TraceId)]
     traces_by: ShardingKey,
 }
