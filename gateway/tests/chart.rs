@@ -451,6 +451,28 @@ fn admin_authentication_does_not_depend_on_indentation() {
     }
 }
 
+#[test]
+fn default_trace_key_splits_no_request_and_suits_a_pinned_image() {
+    if !has_helm() {
+        return;
+    }
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let own = "otelcol.receiver.otlp \"a\" {\nhttp { }\noutput { }\n\
+               clustering {\nenabled = true\ntraces_by = \"none\"\n}\n}";
+    for (values, key) in [
+        (json!({}), "none"),
+        (json!({"image": {"tag": "older"}}), "resource"),
+        (json!({"image": {"digest": digest}}), "resource"),
+        (json!({"image": {"tag": "newer"}, "config": own}), "none"),
+    ] {
+        let release = HelmRelease::render(&values);
+        assert!(
+            release.config().contains(&format!("traces_by = {key:?}")),
+            "{values}"
+        );
+    }
+}
+
 /// `helm upgrade --reuse-values` renders the new templates with the installed chart's defaults.
 #[test]
 fn defaults_of_released_charts_render() {

@@ -34,6 +34,9 @@ config: |
 
   	clustering {
   		enabled = true
+
+  		// Tail sampling and service graphs need "trace_id".
+  		traces_by = "none" // The chart uses "resource" with a pinned image.
   	}
 
   	// The language has no conditional, so this indexes an object by the result of a comparison.

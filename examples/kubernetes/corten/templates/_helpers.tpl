@@ -74,8 +74,16 @@ preferred because a pinned older image would ignore the variable.
 {{- .Values.admin.auth.existingSecret | default (printf "%s-admin" (include "corten.name" .)) -}}
 {{- end -}}
 
+{{/*
+A pinned image may predate `traces_by = "none"`. All versions have "resource", which also keeps an SDK's request whole.
+The comment identifies the default configuration's line, so that a user's own setting is never changed.
+*/}}
 {{- define "corten.config" -}}
-{{ .Values.config | trimSuffix "\n" }}
+{{- $config := .Values.config -}}
+{{- if or .Values.image.tag .Values.image.digest -}}
+{{- $config = replace `"none" // The chart uses "resource" with a pinned image.` `"resource"` $config -}}
+{{- end -}}
+{{ $config | trimSuffix "\n" }}
 {{- if eq (include "corten.adminAuth" .) "block" }}
 
 // Added by the Helm chart. See admin.auth in its values.
