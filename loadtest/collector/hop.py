@@ -12,22 +12,21 @@ import os
 import re
 import statistics
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
-from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
 import remote_write
 import telemetry
+from cluster import Node, read_metric, run_cluster
 from cramjam import snappy
-from measurement import Backend, read_cpu_seconds, wait_for_port
+from measurement import Backend, read_cpu_seconds
 from systems import find_free_port, format_block
 from workloads import SENDERS, WORKLOADS
 
@@ -49,12 +48,6 @@ class Pipeline(NamedTuple):
     encoding: str
     items_per_request: int
     requests: int
-
-
-class Node(NamedTuple):
-    admin_port: int
-    peer_port: int
-    client_port: int
 
 
 def configure_sampling(port: int, backend: str) -> str:
@@ -102,37 +95,6 @@ PIPELINES = {
 }
 
 
-def start_node(binary: str, directory: str, node: Node, nodes: list[Node], stack: ExitStack) -> int:
-    """Returns the process ID. The node runs until `stack` is closed."""
-    name, address = f"node-{nodes.index(node)}", f"127.0.0.1:{node.admin_port}"
-    command = [
-        binary, "run", f"{name}.alloy", f"--storage.path={name}", "--stability.level=experimental", f"--server.http.listen-addr={address}",
-        "--cluster.enabled", "--cluster.key-file=key", f"--cluster.node-name={name}", f"--cluster.peer-listen-addr=127.0.0.1:{node.peer_port}",
-        f"--cluster.listen-addr={address}", f"--cluster.advertise-address={address}", f"--cluster.join-addresses=127.0.0.1:{nodes[0].admin_port}",
-    ]  # fmt: skip
-    log = Path(directory, f"{name}.log")
-    with log.open("w") as stderr:
-        process = stack.enter_context(subprocess.Popen(command, cwd=directory, stderr=stderr))
-    stack.callback(process.kill)
-    wait_for_port(node.client_port, log)
-    return process.pid
-
-
-def read_metric(node: Node, name: str) -> float:
-    with closing(HTTPConnection("127.0.0.1", node.admin_port, timeout=60)) as connection:
-        connection.request("GET", "/metrics")
-        lines = connection.getresponse().read().decode().splitlines()
-    return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
-
-
-def wait_for_ring(nodes: list[Node]) -> None:
-    for _ in range(120):
-        if all(read_metric(node, "corten_cluster_ring_members") == NODES for node in nodes):
-            return
-        time.sleep(0.5)
-    raise RuntimeError("the nodes did not form a cluster")
-
-
 def read_peer_bytes(node: Node) -> int:
     sockets = subprocess.check_output(["ss", "--tcp", "--info", "--numeric", f"src 127.0.0.1:{node.peer_port}"], text=True)
     return sum(map(int, re.findall(r"bytes_(?:acked|received):(\d+)", sockets)))
@@ -153,13 +115,8 @@ def measure_cluster(binaries: list[str], pipeline: Pipeline, bodies: list[bytes]
     """Runs one node per binary. Returns the bytes between the nodes, and their CPU seconds."""
     nodes = [Node(find_free_port(), find_free_port(), find_free_port()) for _ in binaries]
     backend.bodies.clear()
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack, ThreadPoolExecutor(CLIENTS) as pool:
-        Path(directory, "key").write_bytes(subprocess.check_output([binaries[0], "cluster", "key"]))
-        for index, node in enumerate(nodes):
-            Path(directory, f"node-{index}.alloy").write_text(pipeline.configure(node.client_port, f"http://127.0.0.1:{backend.server_port}"))
-        pids = [start_node(binary, directory, node, nodes, stack) for binary, node in zip(binaries, nodes)]
-        wait_for_ring(nodes)
-
+    configurations = [pipeline.configure(node.client_port, f"http://127.0.0.1:{backend.server_port}") for node in nodes]
+    with run_cluster(binaries, nodes, configurations) as pids, ThreadPoolExecutor(CLIENTS) as pool:
         startup_seconds = sum(map(read_cpu_seconds, pids))
         list(pool.map(partial(send_share, pipeline, nodes, bodies), range(CLIENTS)))
         peer_bytes = sum(map(read_peer_bytes, nodes))
