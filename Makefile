@@ -200,6 +200,11 @@ bench-hop: build
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
 	$(TOOLS)/$@/bin/python -B loadtest/collector/hop.py $(CORTEN) $(BASELINE) $(ARGS)
 
+bench-scale-out: build
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	$(TOOLS)/$@/bin/python -B loadtest/collector/scale_out.py $(CORTEN) $(BASELINE) $(ARGS)
+
 chart: tools kubernetes-tools
 	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
 
