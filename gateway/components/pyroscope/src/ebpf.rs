@@ -44,6 +44,7 @@ use support::{
     ArgumentError, clock,
     component_metrics::{counter, gauge},
     scrape::output::ScrapeOutput,
+    shared_fanout::SharedFanout,
     targets::TargetFeed,
 };
 use syntax::{Object, Value};
@@ -318,6 +319,7 @@ impl Arguments {
 pub struct Component {
     arguments: Arguments,
     feed: TargetFeed<()>,
+    outputs: SharedFanout,
     targets: watch::Sender<Arc<TargetIndex>>,
     ctx: ComponentContext,
 }
@@ -327,17 +329,27 @@ impl graph::Component for Component {
     type Exports = graph::NoExports;
 
     fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         Ok(Self {
             feed: TargetFeed::new((), std::mem::take(&mut arguments.targets), &ctx),
             targets: watch::Sender::default(),
+            outputs,
             arguments,
             ctx,
         })
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        self.feed
-            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
+        self.outputs.prepare_update(
+            &change,
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                self.feed
+                    .prepare_update(change, |arguments| &mut arguments.targets, |_| Ok(None))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -411,10 +423,7 @@ impl Component {
         metrics: &EbpfMetrics,
         stop: &CancellationToken,
     ) -> Result<(), ComponentError> {
-        let output = ScrapeOutput::new(
-            &self.ctx,
-            fanout(&self.arguments.forward_to).for_component(&self.ctx),
-        );
+        let output = ScrapeOutput::new(&self.ctx, self.outputs.clone());
         // Forwarding has one interval to finish; further snapshots are dropped, not queued.
         let (sender, mut receiver) = mpsc::channel(1);
         let this = self.clone();

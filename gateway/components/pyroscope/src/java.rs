@@ -58,6 +58,7 @@ use support::{
     ArgumentError,
     component_metrics::counter,
     scrape::output::ScrapeOutput,
+    shared_fanout::SharedFanout,
     targets::{TargetFeed, TargetTasks, report_unusable},
 };
 use tokio::{
@@ -215,6 +216,7 @@ fn processes(targets: &[Target]) -> BTreeMap<u32, Labels> {
 /// Recordings of processes.
 pub struct Component {
     feed: TargetFeed<Arguments>,
+    outputs: SharedFanout,
     ctx: ComponentContext,
 }
 
@@ -223,14 +225,23 @@ impl graph::Component for Component {
     type Exports = graph::NoExports;
 
     fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         let targets = std::mem::take(&mut arguments.targets);
         let feed = TargetFeed::new(arguments, targets, &ctx);
-        Ok(Self { feed, ctx })
+        Ok(Self { feed, outputs, ctx })
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        self.feed
-            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
+        self.outputs.prepare_update(
+            &change,
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                self.feed
+                    .prepare_update(change, |arguments| &mut arguments.targets, |_| Ok(None))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -243,7 +254,7 @@ impl graph::Component for Component {
             dist: &arguments.dist,
             profiler: OnceCell::new(),
             config: &arguments.profiling_config,
-            output: ScrapeOutput::new(&self.ctx, fanout(&arguments.forward_to)),
+            output: ScrapeOutput::new(&self.ctx, self.outputs.clone()),
             forwarded: counter(
                 &self.ctx,
                 "pyroscope_forwarded_entries",

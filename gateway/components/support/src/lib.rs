@@ -25,6 +25,7 @@ pub mod response_memory;
 pub mod rounds;
 pub mod scrape;
 pub mod sharding;
+pub mod shared_fanout;
 pub mod socket_listener;
 pub mod source_output;
 pub mod targets;

@@ -21,6 +21,7 @@ use crate::{
     batch_memory::BatchMemory,
     identity::ClientIdentity,
     receivers::loki::{LogsReceiver, fanout},
+    shared_fanout::SharedFanout,
     tenant_admission,
 };
 
@@ -31,7 +32,7 @@ const STATEFUL_PERIOD: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct SourceOutput {
     intake: Intake,
-    outputs: Fanout,
+    outputs: SharedFanout,
     services: Services,
     /// Set if the tenancy policy applies to the source.
     tenant: Option<Tenant>,
@@ -43,7 +44,7 @@ pub struct SourceOutput {
 
 /// The consumers of one batch of a source.
 struct SourceConsumers {
-    outputs: Fanout,
+    outputs: SharedFanout,
     last_queued: Arc<Mutex<Option<Instant>>>,
     /// Whether the batch may wait for space in a queue.
     may_wait: bool,
@@ -52,7 +53,8 @@ struct SourceConsumers {
 impl Consumer for SourceConsumers {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let mut staged = self.outputs.consume(batch).await?;
+            let outputs = self.outputs.current();
+            let mut staged = outputs.consume(batch).await?;
             staged.blocks_on_overflow &= self.may_wait;
             if staged
                 .roles
@@ -107,10 +109,10 @@ impl SourceOutput {
     }
 
     /// Creates the output from a component to any consumers.
-    pub fn to(ctx: &ComponentContext, outputs: Fanout) -> Self {
+    pub fn to(ctx: &ComponentContext, outputs: impl Into<SharedFanout>) -> Self {
         Self {
             intake: Intake::new(ctx),
-            outputs,
+            outputs: outputs.into(),
             services: ctx.services().clone(),
             tenant: None,
             uses_default_tenant: false,
@@ -232,7 +234,12 @@ impl SourceOutput {
     fn halve(&self, payload: &Payload) -> Option<Vec<Payload>> {
         match payload {
             Payload::Otlp(metrics) if metrics.signal() == Signal::Metrics => {
-                let halves = self.outputs.metric_consumers().unit().halve(metrics)?;
+                let halves = self
+                    .outputs
+                    .current()
+                    .metric_consumers()
+                    .unit()
+                    .halve(metrics)?;
                 Some(halves.into_iter().map(Payload::Otlp).collect())
             }
             other => split_in_half(other),

@@ -50,6 +50,11 @@ impl ComponentUpdate {
         }
     }
 
+    /// Creates an update that keeps the component running as it is.
+    pub fn nothing() -> Self {
+        Self::new(|| {})
+    }
+
     /// Creates an update that stores `value` in a channel, even if that has no receiver yet.
     pub fn send<T: Send + Sync + 'static>(channel: &watch::Sender<T>, value: T) -> Self {
         let channel = channel.clone();

@@ -51,6 +51,12 @@ fn write_targets(field: &Field, names: &[&str]) -> String {
 
 /// The example with these targets in place of its own.
 fn with_targets(example: &ReferenceExample, field: &Field, names: &[&str]) -> ReferenceExample {
+    let statements = write_targets(field, names);
+    with_replaced(example, &["target", "targets", field.name], &statements)
+}
+
+/// The example with `statements` in place of the attributes and blocks that have these names.
+fn with_replaced(example: &ReferenceExample, names: &[&str], statements: &str) -> ReferenceExample {
     let (file, _) = syntax::parse(&example.files()[0]);
     let own = file
         .body
@@ -60,8 +66,11 @@ fn with_targets(example: &ReferenceExample, field: &Field, names: &[&str]) -> Re
     let attributes = own
         .body
         .attributes()
-        .filter(|it| it.name.text == "targets" || it.name.text == field.name);
-    let blocks = own.body.blocks().filter(|it| it.name.dotted() == "target");
+        .filter(|it| names.contains(&&*it.name.text));
+    let blocks = own
+        .body
+        .blocks()
+        .filter(|it| names.contains(&&*it.name.dotted()));
     let spans = attributes
         .map(|it| (it.name.span.start, it.value.span().end))
         .chain(blocks.map(|it| (it.span.start, it.span.end)));
@@ -75,7 +84,7 @@ fn with_targets(example: &ReferenceExample, field: &Field, names: &[&str]) -> Re
     }
     varied
         .text
-        .insert_str(own.span.end as usize - 1, &write_targets(field, names));
+        .insert_str(own.span.end as usize - 1, statements);
     varied
 }
 
@@ -110,6 +119,38 @@ fn new_targets_restart_no_component() {
             }
         }
         assert!(checked >= 20, "{checked}");
+        faults
+    });
+}
+
+#[test]
+fn new_receivers_restart_no_scraper_profiler_or_container_reader() {
+    const PREFIXES: [&str; 8] = [
+        "loki.source.docker.",
+        "loki.source.kubernetes.",
+        "loki.source.podlogs.",
+        "prometheus.operator.",
+        "prometheus.scrape.",
+        "pyroscope.ebpf.",
+        "pyroscope.java.",
+        "pyroscope.scrape.",
+    ];
+    sandbox::run(async |directory| {
+        let mut checked = 0;
+        let mut faults = Vec::new();
+        for example in ReferenceExample::all(directory) {
+            if !PREFIXES.iter().any(|prefix| example.id.starts_with(prefix)) {
+                continue;
+            }
+            checked += 1;
+            let node = TestNode::new();
+            let unconnected = with_replaced(&example, &["forward_to"], "\nforward_to = []\n");
+            node.load(&unconnected).await.unwrap();
+            let replaced = node.load(&example).await.unwrap().replaced;
+            faults.extend(replaced.iter().map(|id| format!("{id} was restarted")));
+            node.stop().await.unwrap();
+        }
+        assert!(checked >= 12, "{checked}");
         faults
     });
 }

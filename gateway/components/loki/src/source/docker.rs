@@ -41,6 +41,8 @@ use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     component_metrics::counter,
+    receivers::loki::fanout,
+    shared_fanout::SharedFanout,
     targets::{TargetFeed, TargetList, TargetTasks, report_unusable},
 };
 use syntax::{Object, Value};
@@ -136,6 +138,7 @@ pub struct Component {
     arguments: Arguments,
     host: DockerHost,
     feed: TargetFeed<HttpClient>,
+    outputs: SharedFanout,
     ctx: ComponentContext,
 }
 
@@ -155,6 +158,7 @@ impl graph::Component for Component {
     type Exports = graph::NoExports;
 
     fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         Ok(Self {
             host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             feed: TargetFeed::new(
@@ -162,21 +166,24 @@ impl graph::Component for Component {
                 std::mem::take(&mut arguments.targets),
                 &ctx,
             ),
+            outputs,
             arguments,
             ctx,
         })
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        self.feed.prepare_update(
+        self.outputs.prepare_update(
             &change,
-            |arguments| &mut arguments.targets,
-            |mut arguments| {
-                let client = HttpClient::for_log_streams(&arguments.client())?;
-                arguments
-                    .http_client_config
-                    .clone_from(&self.arguments.http_client_config);
-                Ok((arguments == self.arguments).then_some(client))
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                self.feed.prepare_update(
+                    change,
+                    |arguments| &mut arguments.targets,
+                    |arguments| self.new_client(arguments),
+                )
             },
         )
     }
@@ -202,7 +209,7 @@ impl graph::Component for Component {
         let shared = &SharedState {
             positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             imported: self.imported().await?,
-            output: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
+            output: SourceOutput::to(&self.ctx, self.outputs.clone()),
             entries: metric(
                 "loki_source_docker_target_entries",
                 "Log entries read from containers",
@@ -231,6 +238,15 @@ impl graph::Component for Component {
 }
 
 impl Component {
+    /// Returns the client for new arguments, or `None` if others than its own have changed.
+    fn new_client(&self, mut arguments: Arguments) -> Result<Option<HttpClient>, ComponentError> {
+        let client = HttpClient::for_log_streams(&arguments.client())?;
+        arguments
+            .http_client_config
+            .clone_from(&self.arguments.http_client_config);
+        Ok((arguments == self.arguments).then_some(client))
+    }
+
     /// Returns the labels of each container, and reports the targets that name none.
     fn label_containers(&self, list: &TargetList<HttpClient>) -> BTreeMap<String, StreamLabels> {
         let mut containers = containers_by_id(&list.retained);

@@ -29,7 +29,9 @@ use engine::{
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
 use support::{
+    receivers::loki::fanout,
     sharding::ClusteringBlock,
+    shared_fanout::SharedFanout,
     targets::{TargetFeed, TargetList},
 };
 use syntax::Object;
@@ -64,6 +66,7 @@ pub struct Arguments {
 /// The `loki.source.kubernetes` component.
 pub struct Component {
     feed: TargetFeed<Arguments>,
+    outputs: SharedFanout,
     containers: Mutex<Vec<NamedContainer>>,
     ctx: ComponentContext,
 }
@@ -73,30 +76,37 @@ impl graph::Component for Component {
     type Exports = graph::NoExports;
 
     fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         let targets = std::mem::take(&mut arguments.targets);
         Ok(Self {
             feed: TargetFeed::new(arguments, targets, &ctx),
+            outputs,
             containers: Mutex::default(),
             ctx,
         })
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        let ArgumentChange { old, new, .. } = change;
-        if old.forward_to != new.forward_to
-            || old.clustering != new.clustering
-            || !old.client.has_same_server(&new.client)
-        {
-            return Ok(None);
-        }
-        self.feed.prepare_update(
+        self.outputs.prepare_update(
             &change,
-            |arguments| &mut arguments.targets,
-            |arguments| {
-                arguments.client.access()?;
-                Ok(Some(arguments))
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                let ArgumentChange { old, new, .. } = change;
+                if old.clustering != new.clustering || !old.client.has_same_server(&new.client) {
+                    return Ok(None);
+                }
+                self.feed.prepare_update(
+                    change,
+                    |arguments| &mut arguments.targets,
+                    |arguments| {
+                        arguments.client.access()?;
+                        Ok(Some(arguments))
+                    },
+                )
             },
         )
     }
@@ -115,7 +125,7 @@ impl graph::Component for Component {
         let mut arguments = self.feed.settings();
         let options = TailerOptions {
             server: &arguments.client,
-            forward_to: &arguments.forward_to,
+            outputs: self.outputs.clone(),
             from_end: false,
             clustering: arguments.clustering.as_ref(),
         };

@@ -20,7 +20,9 @@ mod resource;
 
 use std::{sync::Arc, time::Duration};
 
-use engine::graph::{self, ComponentContext, ComponentError, Health};
+use engine::graph::{
+    self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health, UpdateResult,
+};
 use find::{ClusterSnapshot, ReconcileReport};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
@@ -31,7 +33,7 @@ use kubernetes::{
 };
 use parking_lot::Mutex;
 use resource::PodLogs;
-use support::sharding::ClusteringBlock;
+use support::{receivers::loki::fanout, sharding::ClusteringBlock, shared_fanout::SharedFanout};
 use syntax::Object;
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -116,6 +118,7 @@ pub struct Component {
     arguments: Arguments,
     /// Selects the namespaces of `PodLogs` resources.
     namespaces: Selector,
+    outputs: SharedFanout,
     found: Mutex<(Vec<NamedContainer>, Vec<ReconcileReport>)>,
     ctx: ComponentContext,
 }
@@ -142,15 +145,27 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
             namespaces: arguments.namespace_selector.selector()?,
             arguments,
+            outputs,
             found: Mutex::default(),
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.outputs.prepare_update(
+            &change,
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| Ok((change.old == change.new).then(ComponentUpdate::nothing)),
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -173,7 +188,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let options = TailerOptions {
             server: &self.arguments.client,
-            forward_to: &self.arguments.forward_to,
+            outputs: self.outputs.clone(),
             from_end: self.arguments.tail_from_end,
             clustering: self.arguments.clustering.as_ref(),
         };

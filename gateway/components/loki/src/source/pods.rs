@@ -18,7 +18,9 @@ use engine::{
 use kube::Client;
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
-use support::{clock, scrape::status::format_time, sharding::ClusteringBlock};
+use support::{
+    clock, scrape::status::format_time, sharding::ClusteringBlock, shared_fanout::SharedFanout,
+};
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 
@@ -28,7 +30,6 @@ use super::{
     readers::{ReaderFactory, ReaderManager, ReaderState},
     source_output::SourceOutput,
 };
-use crate::LogsReceiver;
 pub(super) use container::{Container, IDENTITY};
 use log::ContainerTailer;
 
@@ -39,7 +40,7 @@ const OPENING_MAX: usize = 50;
 /// The settings of a component's tailers.
 pub(super) struct TailerOptions<'a> {
     pub(super) server: &'a ServerArguments,
-    pub(super) forward_to: &'a [LogsReceiver],
+    pub(super) outputs: SharedFanout,
     /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a ClusteringBlock>,
@@ -105,7 +106,7 @@ impl TailerState {
         }
         let pods = PodLogSource {
             client: Mutex::new(options.server.access()?.connect_for_logs().await?),
-            output: SourceOutput::new(ctx, options.forward_to),
+            output: SourceOutput::to(ctx, options.outputs),
             wal: ctx.services().wal().clone(),
             from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,

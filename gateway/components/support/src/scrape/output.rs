@@ -16,6 +16,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use crate::shared_fanout::SharedFanout;
+
 /// Delay before retrying a rejected batch.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -26,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct ScrapeOutput {
     intake: Intake,
-    fanout: Fanout,
+    fanout: SharedFanout,
     memory: MemoryBudget,
     /// One permit per KiB. Many targets forward at the same moment, and wait here in order.
     in_flight: Semaphore,
@@ -39,12 +41,12 @@ pub struct ScrapeOutput {
 
 impl ScrapeOutput {
     /// Creates the outlet of a component.
-    pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
+    pub fn new(ctx: &ComponentContext, fanout: impl Into<SharedFanout>) -> Self {
         let memory = ctx.services().memory().clone();
         let in_flight_max = kibibytes(memory.plan().scrape_output);
         Self {
             intake: Intake::new(ctx).without_backpressure(),
-            fanout,
+            fanout: fanout.into(),
             memory,
             in_flight: Semaphore::new(in_flight_max as usize),
             in_flight_max,
@@ -54,8 +56,8 @@ impl ScrapeOutput {
     }
 
     /// The downstream components.
-    pub fn fanout(&self) -> &Fanout {
-        &self.fanout
+    pub fn fanout(&self) -> Fanout {
+        self.fanout.current()
     }
 
     /// Forwards a batch of size `bytes`, retrying for up to `retry_timeout` or until `stop` is
@@ -93,7 +95,8 @@ impl ScrapeOutput {
                 let reservation = self.reserve(bytes, deadline, stop).await?;
                 let mut batch = build();
                 batch.context.reservation = Some(Arc::new(reservation));
-                self.intake.submit(&self.fanout, batch).await
+                let fanout = self.fanout();
+                self.intake.submit(&fanout, batch).await
             };
             let Err(refusal) = attempt.await else {
                 return Ok(());

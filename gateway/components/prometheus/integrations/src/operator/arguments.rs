@@ -109,7 +109,6 @@ impl Arguments {
     pub(super) fn scrape(&self) -> scrape::Arguments {
         let block = &self.scrape;
         scrape::Arguments {
-            forward_to: self.forward_to.clone(),
             clustering: self.clustering.clone(),
             convert_classic_histograms_to_nhcb: block.convert_classic_histograms_to_nhcb,
             enable_type_and_unit_labels: block.enable_type_and_unit_labels,

@@ -19,11 +19,13 @@ use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
+    receivers::prometheus::fanout,
     scrape::{
         schedule::{Plan, is_same_plan},
         status::TargetStatuses,
     },
     sharding::{HandoffInbox, LocalShard},
+    shared_fanout::SharedFanout,
 };
 use syntax::Object;
 use tokio::{
@@ -56,6 +58,7 @@ pub struct OperatorComponent<M: MonitorKind> {
     client: watch::Sender<ServerArguments>,
     selector: WatchSelector,
     statuses: Arc<TargetStatuses>,
+    outputs: SharedFanout,
     reports: Mutex<Vec<ResourceReport>>,
     ctx: ComponentContext,
 }
@@ -64,7 +67,9 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
     type Arguments = M::Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs =
+            SharedFanout::take_from(&mut M::common_mut(&mut arguments).forward_to, fanout, &ctx);
         let common = M::common(&arguments);
         // Fail early on invalid client settings. Their files are read again in `run`.
         common.client.access()?;
@@ -77,20 +82,30 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             },
             arguments,
             statuses: Arc::default(),
+            outputs,
             reports: Mutex::default(),
             ctx,
         })
     }
 
     fn update(&self, change: ArgumentChange<'_, M::Arguments>) -> UpdateResult {
-        if !change.is_limited_to(|arguments| &mut M::common_mut(arguments).client)
-            || change.old == change.new
-        {
-            return Ok(None);
-        }
-        let client = &M::common(change.new).client;
-        client.access()?;
-        Ok(Some(ComponentUpdate::send(&self.client, client.clone())))
+        self.outputs.prepare_update(
+            &change,
+            |arguments| &mut M::common_mut(arguments).forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                if change.old == change.new {
+                    return Ok(Some(ComponentUpdate::nothing()));
+                }
+                if !change.is_limited_to(|arguments| &mut M::common_mut(arguments).client) {
+                    return Ok(None);
+                }
+                let client = &M::common(change.new).client;
+                client.access()?;
+                Ok(Some(ComponentUpdate::send(&self.client, client.clone())))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -139,7 +154,7 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             &state,
         );
         let scraping = follow_plans(
-            Arc::new(job),
+            Arc::new(job.with_outputs(self.outputs.clone())),
             planned,
             &self.ctx,
             self.statuses.clone(),
@@ -163,7 +178,7 @@ impl<M: MonitorKind> OperatorComponent<M> {
         state: &ReloadState,
     ) -> Result<(), ComponentError> {
         let mut clients = self.client.subscribe();
-        let mut scrapers = ScraperCache::default();
+        let mut scrapers = ScraperCache::new(self.outputs.clone());
         let mut pending = self.ctx.services().cluster().await_discovery();
         loop {
             let access = clients.borrow_and_update().access()?;

@@ -17,6 +17,7 @@ use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     duration,
     scrape::{schedule::Plan, target::ResolvedTarget},
+    shared_fanout::SharedFanout,
 };
 
 use super::{
@@ -37,8 +38,8 @@ fn is_meta(name: &str) -> bool {
 }
 
 /// The scraper of each job, reused while the job is unchanged.
-#[derive(Default)]
 pub(super) struct ScraperCache {
+    outputs: SharedFanout,
     known: HashMap<Arc<str>, CachedScraper>,
     /// Clients are shared between jobs, because each has its own CA store and connection pool.
     clients: Vec<(HttpClientArguments, HttpClient)>,
@@ -136,6 +137,14 @@ pub(super) fn resolve_target(
 }
 
 impl ScraperCache {
+    pub(super) fn new(outputs: SharedFanout) -> Self {
+        Self {
+            outputs,
+            known: HashMap::new(),
+            clients: Vec::new(),
+        }
+    }
+
     /// Builds the plan from jobs and their discovered targets, and collects the errors of each job.
     pub(super) fn plan(
         &mut self,
@@ -232,7 +241,8 @@ impl ScraperCache {
             }
         };
 
-        let work = JobContext::new(&job.scrape, client, job.series_rules.clone(), ctx, state);
+        let work = JobContext::new(&job.scrape, client, job.series_rules.clone(), ctx, state)
+            .with_outputs(self.outputs.clone());
         let work = if is_over { work.with_too_many() } else { work };
         let scraper = CachedScraper {
             job: job.clone(),

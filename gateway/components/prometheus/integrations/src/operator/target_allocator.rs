@@ -38,10 +38,12 @@ use prometheus_pipeline::{
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
+    receivers::prometheus::fanout,
     scrape::{
         schedule::{Plan, is_same_plan},
         status::TargetStatuses,
     },
+    shared_fanout::SharedFanout,
 };
 use syntax::Object;
 use tokio::{
@@ -118,6 +120,7 @@ impl Arguments {
 pub struct Component {
     allocator: watch::Sender<Arc<AllocatorClient>>,
     statuses: Arc<TargetStatuses>,
+    outputs: SharedFanout,
     ctx: ComponentContext,
 }
 
@@ -134,20 +137,33 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let outputs = SharedFanout::take_from(&mut arguments.forward_to, fanout, &ctx);
         Ok(Self {
             allocator: watch::Sender::new(AllocatorClient::new(arguments, &ctx)?),
             statuses: Arc::default(),
+            outputs,
             ctx,
         })
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        if !change.is_limited_to(|arguments| &mut arguments.client) || change.old == change.new {
-            return Ok(None);
-        }
-        let allocator = AllocatorClient::new(change.new.clone(), &self.ctx)?;
-        Ok(Some(ComponentUpdate::send(&self.allocator, allocator)))
+        self.outputs.prepare_update(
+            &change,
+            |arguments| &mut arguments.forward_to,
+            fanout,
+            &self.ctx,
+            |change| {
+                if change.old == change.new {
+                    return Ok(Some(ComponentUpdate::nothing()));
+                }
+                if !change.is_limited_to(|arguments| &mut arguments.client) {
+                    return Ok(None);
+                }
+                let allocator = AllocatorClient::new(change.new.clone(), &self.ctx)?;
+                Ok(Some(ComponentUpdate::send(&self.allocator, allocator)))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -167,12 +183,8 @@ impl graph::Component for Component {
         let state: Arc<ReloadState> = self.ctx.reload_state();
         let mut allocators = self.allocator.subscribe();
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
-        let settings = scrape::Arguments {
-            forward_to: allocators.borrow().arguments.forward_to.clone(),
-            ..scrape::Arguments::default()
-        };
         let job = JobContext::new(
-            &settings,
+            &scrape::Arguments::default(),
             allocators.borrow().client.clone(),
             RelabelRules::default(),
             &self.ctx,
@@ -184,7 +196,7 @@ impl graph::Component for Component {
             // After a reload, an empty plan would mark the live series as stale.
             if stop.run_until_cancelled(plans.changed()).await.is_some() {
                 follow_plans(
-                    Arc::new(job),
+                    Arc::new(job.with_outputs(self.outputs.clone())),
                     plans,
                     &self.ctx,
                     self.statuses.clone(),
@@ -196,7 +208,7 @@ impl graph::Component for Component {
             }
         };
         let planning = async {
-            let mut scrapers = ScraperCache::default();
+            let mut scrapers = ScraperCache::new(self.outputs.clone());
             loop {
                 let allocator = allocators.borrow_and_update().clone();
                 tokio::select! {

@@ -25,6 +25,7 @@ use support::{
         target::ResolvedTarget,
     },
     sharding::{ClusteringBlock, Handoffs},
+    shared_fanout::SharedFanout,
 };
 use tokio::{
     sync::watch,
@@ -152,6 +153,13 @@ impl JobContext {
             handoffs: state.handoffs.clone(),
             is_over: false,
         }
+    }
+
+    /// Forwards to `outputs` instead of the receivers in the arguments.
+    #[must_use]
+    pub fn with_outputs(mut self, outputs: SharedFanout) -> Self {
+        self.output = ScrapeOutput::new(&self.ctx, outputs);
+        self
     }
 
     /// Sets the scrape failure log.

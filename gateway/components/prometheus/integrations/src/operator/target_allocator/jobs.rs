@@ -132,7 +132,6 @@ fn build_job(
 ) -> Result<ScrapeJob, ComponentError> {
     let text = convert::convert_allocated_job(settings, &arguments.global_config)?;
     let JobBlock { mut scrape, rules } = decode_job(text)?;
-    scrape.forward_to.clone_from(&arguments.forward_to);
 
     let url = format!(
         "{}/jobs/{}/targets?collector_id={}",
