@@ -21,6 +21,7 @@ pub mod podlogs;
 mod pods;
 mod positions_file;
 mod readers;
+mod removal;
 mod resume;
 pub mod syslog;
 

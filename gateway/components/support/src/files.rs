@@ -133,6 +133,15 @@ pub trait LineBuffer: Send + 'static {
     fn reached_end(&mut self, _position: &ReadPosition, _bytes: u64) {}
 }
 
+/// Registers a component's counter of the logs that have lost their last lines.
+pub fn incomplete_logs_counter(ctx: &ComponentContext) -> Counter {
+    component_metrics::counter(
+        ctx,
+        "corten_incomplete_log_files",
+        "Log files and container logs that were removed or truncated before they were read to their end",
+    )
+}
+
 /// The state shared by all files of a component.
 pub struct TailContext {
     pub positions: FilePositions,
@@ -166,11 +175,7 @@ impl TailContext {
             positions,
             output,
             last_commit: Mutex::default(),
-            incomplete_files: component_metrics::counter(
-                &ctx,
-                "corten_incomplete_log_files",
-                "Log files that were deleted or truncated before they were read to their end",
-            ),
+            incomplete_files: incomplete_logs_counter(&ctx),
             pauses,
             turns: Arc::new(Semaphore::new(TURNS)),
             blocked_turns: Arc::new(Semaphore::new(blocked_max.min(1 << 20) as usize)),

@@ -9,7 +9,7 @@ use axum::{
     http::{Response, StatusCode},
 };
 use parking_lot::Mutex;
-use test_support::{ReceiverGateway, free_port, loki::Loki};
+use test_support::{Gateway, ReceiverGateway, free_port, http_request, loki::Loki};
 use tokio::task::JoinSet;
 
 /// A container in the mock engine.
@@ -191,4 +191,38 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
         at(40_002, "new 1"),
     ];
     assert_eq!(lines("stderr"), BTreeSet::from(of_error));
+}
+
+#[tokio::test]
+async fn removed_container_is_read_to_its_end() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let socket = directory.path().join("d.sock");
+    let container = MockContainer::default();
+    let mut tasks = JoinSet::new();
+    container.listen(&socket, &mut tasks);
+    let config = format!(
+        r#"loki.source.docker "in" {{
+            host = "unix://{}"
+            targets = [{{ __meta_docker_container_id = "abc", app = "shop" }}]
+            forward_to = [loki.write.out.receiver]
+        }}
+        loki.write "out" {{
+            endpoint {{ url = "http://{address}/loki/api/v1/push" }}
+        }}"#,
+        socket.display()
+    );
+    container.print(1, 1, "first words");
+    let gateway = Gateway::start(directory.path(), &config, &[])
+        .await
+        .unwrap();
+    loki.until_lines(1).await;
+
+    container.print(1, 2, "last words");
+    let replaced = config.replace("\"abc\"", "\"other\"");
+    std::fs::write(directory.path().join("config.alloy"), replaced).unwrap();
+    let response = http_request(&gateway.admin, http::Method::POST, "/-/reload", &[], "");
+    assert_eq!(response.await.unwrap().0, 200);
+    loki.until_lines(2).await;
+    assert_eq!(loki.stream("", "{app=\"shop\"}")[1].1, "last words");
 }

@@ -6,9 +6,9 @@ use axum::{body::Body, http::Response};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use test_support::{
-    ReceiverGateway, free_port,
+    Gateway, ReceiverGateway, eventually, free_port, http_request,
     kubernetes::{Instead, MockApiServer, gone},
-    loki::Loki,
+    loki::{Loki, ResponseMode},
 };
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
@@ -146,6 +146,53 @@ async fn pod_lines_are_read_once_across_failures() {
     api.stop().await;
     api.restart().await;
     assert!(gateway.wait_for_text(&page, ended).await);
+}
+
+#[tokio::test]
+async fn removed_pod_is_read_up_to_its_removal_despite_a_full_queue() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    loki.set(ResponseMode::Down);
+    let api = MockApiServer::start().await;
+    api.begin(POD);
+    let queue = "max_backoff_period = \"500ms\"\nqueue_config {\ncapacity = \"1KiB\"\nblock_on_overflow = false\n}\nbatch_wait";
+    let config = configuration(&pod_source(&api), &address).replace("batch_wait", queue);
+    let flags = ["--stability.level=experimental"];
+    let gateway = Gateway::start(directory.path(), &config, &flags)
+        .await
+        .unwrap();
+    let mut written = 0;
+    let is_full = async || {
+        written += 1;
+        api.write(POD, time_at(written), &"x".repeat(600));
+        let (_, metrics) = gateway.get("/metrics").await.unwrap();
+        metrics
+            .lines()
+            .any(|row| row.contains("reason=\"queue_full\"") && !row.ends_with(" 0"))
+    };
+    assert!(test_support::wait_until(is_full).await);
+    api.write(POD, time_at(written), "last words");
+
+    let replaced = config.replace("\"web\"", "\"other\"");
+    std::fs::write(directory.path().join("config.alloy"), replaced).unwrap();
+    let response = http_request(&gateway.admin, http::Method::POST, "/-/reload", &[], "");
+    assert_eq!(response.await.unwrap().0, 200);
+    gateway
+        .until(
+            "/component/loki.source.kubernetes.in",
+            "has ended or does not exist",
+        )
+        .await
+        .unwrap();
+    api.write(POD, Timestamp::now(), "after the removal");
+
+    loki.set(ResponseMode::Well);
+    eventually(async || api.readers(POD) == 0).await;
+    let expected = usize::try_from(written).unwrap() + 1;
+    loki.until_lines(expected).await;
+    gateway.end().await.unwrap();
+    let labels = "{app=\"shop\", instance=\"shop/web:main\", job=\"loki.source.kubernetes.in\"}";
+    assert_eq!(received_lines(&loki, labels).len(), expected);
 }
 
 fn error_response(code: u16) -> Response<Body> {

@@ -36,11 +36,13 @@ use engine::{
     graph::{self, ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
     relabel::RelabelRules,
 };
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     component_metrics::counter,
+    files::incomplete_logs_counter,
     receivers::loki::fanout,
     shared_fanout::SharedFanout,
     targets::{TargetFeed, TargetList, TargetTasks, report_unusable},
@@ -49,7 +51,8 @@ use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::LogsReceiver, positions::PositionStore, positions_file, source_output::SourceOutput,
+    super::LogsReceiver, positions::PositionStore, positions_file, removal::TargetRemoval,
+    source_output::SourceOutput,
 };
 
 /// The target label that identifies the container.
@@ -151,6 +154,10 @@ struct SharedState {
     output: SourceOutput,
     entries: Counter,
     errors: Counter,
+    incomplete_logs: Counter,
+    /// The IDs of the containers that have a target.
+    listed: Mutex<BTreeSet<String>>,
+    component_stop: CancellationToken,
 }
 
 impl graph::Component for Component {
@@ -218,6 +225,9 @@ impl graph::Component for Component {
                 "loki_source_docker_target_parsing_errors",
                 "Container log messages that could not be parsed",
             ),
+            incomplete_logs: incomplete_logs_counter(&self.ctx),
+            listed: Mutex::default(),
+            component_stop: stop.clone(),
             component: self.clone(),
         };
         let mut readers =
@@ -230,7 +240,9 @@ impl graph::Component for Component {
                 error = readers.run() => return Err(error),
                 list = lists.next_list() => list,
             };
-            readers.set(self.label_containers(&list));
+            let containers = self.label_containers(&list);
+            *shared.listed.lock() = containers.keys().cloned().collect();
+            readers.set(containers);
             shared.evict_positions(readers.keys(), list.is_pending);
         }
         readers.stop().await
@@ -277,16 +289,33 @@ impl Component {
 }
 
 impl SharedState {
-    /// Reads a container until `stop` is cancelled.
+    /// Reads a container until `stop` is cancelled, or to its end if its target was removed.
     async fn read(
         &self,
         id: String,
         labels: StreamLabels,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let mut tailer = ContainerTailer::new(self, &id, labels)?;
-        stop.run_until_cancelled(tailer.follow()).await;
+        let removal = TargetRemoval::default();
+        let mut tailer = ContainerTailer::new(self, &id, labels, &removal)?;
+        let is_removed = || !self.listed.lock().contains(&id);
+        let stopped = async {
+            stop.cancelled().await;
+            if is_removed() {
+                removal.start();
+                self.component_stop
+                    .run_until_cancelled(removal.timed_out())
+                    .await;
+            }
+        };
+        tokio::select! {
+            () = stopped => {}
+            () = tailer.follow() => {}
+        }
         stop.cancelled().await;
+        if is_removed() {
+            tailer.report_unread();
+        }
         // Entries in flight can still move the positions. An empty commit waits for them, even if it
         // fails.
         let _ = self.component.ctx.services().wal().commit(Vec::new()).await;

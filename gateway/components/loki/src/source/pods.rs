@@ -18,8 +18,10 @@ use engine::{
 use kube::Client;
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use support::{
-    clock, scrape::status::format_time, sharding::ClusteringBlock, shared_fanout::SharedFanout,
+    clock, files::incomplete_logs_counter, scrape::status::format_time, sharding::ClusteringBlock,
+    shared_fanout::SharedFanout,
 };
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -59,6 +61,7 @@ pub(super) struct PodLogSource {
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
     forbidden: StatePublisher,
     states: StateList,
+    incomplete_logs: Counter,
 }
 
 /// The status of each log that this node reads.
@@ -114,6 +117,7 @@ impl TailerState {
             statuses: self.statuses.clone(),
             forbidden: ctx.states().publisher(),
             states: ctx.states().clone(),
+            incomplete_logs: incomplete_logs_counter(ctx),
         };
         ReaderManager::new(
             ctx,

@@ -32,7 +32,10 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
 use self::checkpoints::{CHECKPOINT_INTERVAL, PeerCheckpoints};
-use super::positions::{PositionStore, TargetPosition};
+use super::{
+    positions::{PositionStore, TargetPosition},
+    removal::TargetRemoval,
+};
 
 /// Maximum number of targets per component. Each has a task and usually a connection.
 const TARGETS_MAX: usize = 100_000;
@@ -81,8 +84,11 @@ pub(super) trait TargetReader: Send + 'static {
     /// State that the target's next reader can reuse, such as a connection.
     type ReusableState: Send + 'static;
 
-    /// Reads until the target is exhausted. The future is dropped to stop it.
-    fn follow(&mut self) -> impl Future<Output = ()> + Send;
+    /// Reads until the target is exhausted, or up to its removal. The future is dropped to stop it.
+    fn follow(&mut self, removal: &TargetRemoval) -> impl Future<Output = ()> + Send;
+
+    /// Reports any data that the stopped reader of a removed target has left unread.
+    fn report_unread(&self) {}
 
     /// Returns the reusable state of a stopped reader.
     fn rest(self) -> Option<Self::ReusableState>;
@@ -129,6 +135,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderState<S, N> {
     }
 }
 
+/// Controls the task of a reader.
+struct RunningReader<T> {
+    target: T,
+    stop: CancellationToken,
+    removal: Arc<TargetRemoval>,
+}
+
 /// The readers of a component.
 pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     ctx: ComponentContext,
@@ -139,7 +152,7 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
     owned: HashSet<u64>,
-    running: HashMap<u64, (S::Target, CancellationToken)>,
+    running: HashMap<u64, RunningReader<S::Target>>,
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
     leaving: JoinSet<(u64, HandoffOutcome)>,
@@ -301,8 +314,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     pub(super) async fn end(mut self) {
         // Prevent restarts.
         self.owned.clear();
-        for (_, stop) in self.running.values() {
-            stop.cancel();
+        for reader in self.running.values() {
+            reader.stop.cancel();
         }
         while let Some(ended) = self.tasks.join_next().await {
             // A reader that panicked has no state to keep.
@@ -325,13 +338,11 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.owned = mine.map(|(number, _)| *number).collect();
 
-        for (number, (target, stop)) in &self.running {
-            let wanted = self
-                .targets
-                .get(number)
-                .filter(|_| self.owned.contains(number));
-            if wanted.is_none_or(|(_, wanted)| wanted != target) {
-                stop.cancel();
+        for (number, reader) in &self.running {
+            match self.targets.get(number) {
+                None => reader.removal.start(),
+                Some((_, target)) if *target == reader.target && self.owned.contains(number) => {}
+                Some(_) => reader.stop.cancel(),
             }
         }
 
@@ -389,7 +400,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         });
 
         let stop = CancellationToken::new();
-        self.running.insert(number, (target, stop.clone()));
+        let removal = Arc::new(TargetRemoval::default());
+        let running = RunningReader {
+            target,
+            stop: stop.clone(),
+            removal: removal.clone(),
+        };
+        self.running.insert(number, running);
         let state = self.state.clone();
         self.tasks.spawn(async move {
             let read = async {
@@ -397,12 +414,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                     handoff.take().await;
                 }
                 state.seen.lock().insert(number, TargetOwnership::Mine);
-                reader.follow().await;
+                reader.follow(&removal).await;
                 // Keep the task alive while the target exists, so that it is not read again.
-                std::future::pending().await
+                removal.started().await;
             };
             tokio::select! {
                 () = stop.cancelled() => {}
+                () = removal.timed_out() => {}
                 () = read => {}
             }
             (number, reader)
@@ -412,6 +430,9 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     /// Keeps a stopped reader's state, or hands its position off to the new owner.
     fn ended(&mut self, (number, reader): (u64, S::Reader)) {
         self.running.remove(&number);
+        if !self.targets.contains_key(&number) {
+            reader.report_unread();
+        }
         let rest = reader.rest();
         let Some((key, _)) = self.targets.get(&number) else {
             return;

@@ -11,13 +11,14 @@ use engine::{
     net::client::PooledBody,
 };
 use http_body_util::BodyExt;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::{
         labeler::EntryLabeler,
         pending::{PendingEntries, PendingLine},
+        removal::{TargetRemoval, report_incomplete},
         resume::{ResumeFilter, resume_time},
     },
     Arguments, SharedState,
@@ -66,6 +67,9 @@ pub(super) fn position_keys(id: &str) -> [u64; 2] {
 pub(super) struct ContainerTailer<'w> {
     shared: &'w SharedState,
     id: String,
+    removal: &'w TargetRemoval,
+    /// Whether the last attempt to read has failed.
+    has_failed: bool,
     states: StatePublisher,
     /// Stdout and stderr. `None` if relabeling drops the stream.
     streams: [Option<StreamState>; 2],
@@ -75,6 +79,14 @@ pub(super) struct ContainerTailer<'w> {
 struct StreamState {
     pending: PendingEntries<2>,
     seen: ResumeFilter,
+}
+
+/// What a log stream returns next.
+enum StreamEvent {
+    Data(bytes::Bytes),
+    Closed,
+    /// It has been read up to the removal of its target.
+    Removed,
 }
 
 /// The result of inspecting a container.
@@ -94,6 +106,7 @@ impl<'w> ContainerTailer<'w> {
         shared: &'w SharedState,
         id: &str,
         [stdout, stderr]: StreamLabels,
+        removal: &'w TargetRemoval,
     ) -> Result<Self, wal::Error> {
         let stream_state = |key: u64, labels: Option<Labels>| {
             let Some(labels) = labels else {
@@ -118,6 +131,8 @@ impl<'w> ContainerTailer<'w> {
         Ok(Self {
             shared,
             id: id.to_owned(),
+            removal,
+            has_failed: false,
             states: shared.component.ctx.states().publisher(),
             streams: [
                 stream_state(stdout_key, stdout)?,
@@ -126,11 +141,12 @@ impl<'w> ContainerTailer<'w> {
         })
     }
 
-    /// Reads until the container is removed.
+    /// Reads until the container or its target is removed.
     pub(super) async fn follow(&mut self) {
         // A fully read log is not requested again until the container's state changes.
         let mut ended = None;
         loop {
+            let is_last_attempt = self.removal.has_started();
             let read = match self.inspect().await {
                 Ok(None) => {
                     tracing::info!(container = self.id, "container was removed");
@@ -142,12 +158,15 @@ impl<'w> ContainerTailer<'w> {
                 }
                 Ok(Some(state)) => {
                     let read = self.read(state.has_terminal).await;
+                    // Even after an error, because the log may be gone by the next attempt.
+                    self.flush().await;
                     ended = read.is_ok().then_some(state.times);
                     read
                 }
                 Err(why) => Err(why),
             };
 
+            self.has_failed = read.is_err();
             match read {
                 Ok(()) => {
                     self.publish(StateKind::Working, "has been read to its end");
@@ -159,7 +178,18 @@ impl<'w> ContainerTailer<'w> {
                     }
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            if is_last_attempt || self.removal.has_started() && !self.has_failed {
+                return;
+            }
+            self.removal.backoff(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Reports any lines that the stopped reader of a removed container has left unread.
+    pub(super) fn report_unread(&self) {
+        let mut streams = self.streams.iter().flatten();
+        if self.has_failed || streams.any(|stream| !stream.pending.is_empty()) {
+            report_incomplete(&self.id, &self.shared.incomplete_logs);
         }
     }
 
@@ -217,7 +247,12 @@ impl<'w> ContainerTailer<'w> {
 
         let mut body = response.into_body();
         let mut output = LogDecoder::new(has_terminal);
-        while let Some(bytes) = self.next(&mut body).await? {
+        loop {
+            let bytes = match self.next(&mut body).await? {
+                StreamEvent::Data(bytes) => bytes,
+                StreamEvent::Closed => break,
+                StreamEvent::Removed => return Ok(()),
+            };
             output.push(&bytes);
             // Lets the connection reuse its buffer while the lines are forwarded.
             drop(bytes);
@@ -228,6 +263,9 @@ impl<'w> ContainerTailer<'w> {
                 let Some(line) = line else {
                     break;
                 };
+                if u64::try_from(line.time).is_ok_and(|time| self.removal.precedes(time)) {
+                    return Ok(());
+                }
                 self.ingest(line).await;
             }
             let invalid_chunks = std::mem::take(&mut output.invalid_chunks);
@@ -244,7 +282,6 @@ impl<'w> ContainerTailer<'w> {
                 self.ingest(line).await;
             }
         }
-        self.flush().await;
         Ok(())
     }
 
@@ -285,9 +322,8 @@ impl<'w> ContainerTailer<'w> {
         )
     }
 
-    /// Returns the next chunk, or `None` at the end. Flushes buffered entries when no data is
-    /// ready.
-    async fn next(&mut self, body: &mut PooledBody) -> Result<Option<bytes::Bytes>, String> {
+    /// Waits for the next chunk. Flushes buffered entries when no data is ready.
+    async fn next(&mut self, body: &mut PooledBody) -> Result<StreamEvent, String> {
         loop {
             let mut stream_states = self.streams.iter().flatten();
             // Batch the data that is available immediately.
@@ -295,7 +331,10 @@ impl<'w> ContainerTailer<'w> {
                 .any(|stream_state| !stream_state.pending.is_empty())
                 .then_some(Duration::ZERO);
             let frame = match wait {
-                None => body.frame().await,
+                None => match self.removal.unless_idle(body.frame()).await {
+                    Some(frame) => frame,
+                    None => return Ok(StreamEvent::Removed),
+                },
                 Some(wait) => match timeout(wait, body.frame()).await {
                     Ok(frame) => frame,
                     Err(_) => {
@@ -305,11 +344,11 @@ impl<'w> ContainerTailer<'w> {
                 },
             };
             match frame {
-                None => return Ok(None),
+                None => return Ok(StreamEvent::Closed),
                 Some(Err(error)) => return Err(format!("log stream was interrupted: {error}")),
                 Some(Ok(frame)) => {
                     if let Ok(bytes) = frame.into_data() {
-                        return Ok(Some(bytes));
+                        return Ok(StreamEvent::Data(bytes));
                     }
                 }
             }

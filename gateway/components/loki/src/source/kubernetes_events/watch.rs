@@ -25,6 +25,7 @@ use super::{
     super::{
         positions::TargetPosition,
         readers::TargetReader,
+        removal::TargetRemoval,
         source_output::{AttachedState, PipelineRefused},
     },
     EventSource, line,
@@ -253,7 +254,7 @@ impl NamespaceEventWatch {
 impl TargetReader for NamespaceEventWatch {
     type ReusableState = ReusableState;
 
-    async fn follow(&mut self) {
+    async fn follow(&mut self, _: &TargetRemoval) {
         // The previous reader's entries may be in flight. An empty commit waits for them, even if
         // it fails.
         let _ = self.events.wal.commit(Vec::new()).await;

@@ -26,7 +26,7 @@ use kubernetes::{
     lifecycle::{comes_back, status},
     requests::{get_pod, open_log},
 };
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use transport::backoff::{Backoff, Jitter};
 use xxhash_rust::xxh64::xxh64;
 
@@ -35,6 +35,7 @@ use super::{
         pending::{PendingEntries, PendingLine},
         positions::TargetPosition,
         readers::TargetReader,
+        removal::{TargetRemoval, report_incomplete},
         resume::{ResumeFilter, resume_time},
     },
     Container, PodLogSource, TailerStatus,
@@ -108,6 +109,8 @@ enum StreamEnd {
     Closed,
     /// It was idle for so long that the connection may be dead.
     Silent,
+    /// It has been read up to the removal of its target.
+    Removed,
 }
 
 /// The next action of a pod log reader.
@@ -119,6 +122,8 @@ enum NextStep {
     Later,
     /// Stop: the container will produce no more logs.
     Over,
+    /// Stop: the target was removed.
+    Removed,
 }
 
 impl ContainerTailer {
@@ -151,7 +156,7 @@ impl ContainerTailer {
     }
 
     /// Reads until the stream has to be reopened.
-    async fn read(&mut self) -> Result<NextStep, String> {
+    async fn read(&mut self, removal: &TargetRemoval) -> Result<NextStep, String> {
         if self.rest.log_stream.is_none() {
             let pods = self.pods.clone();
             // The semaphore is never closed.
@@ -164,17 +169,21 @@ impl ContainerTailer {
             }
         }
 
-        let end = self.drain().await;
+        let end = self.drain(removal).await;
+        // Even after an error, because the log may be gone by the next attempt.
+        self.pending.flush().await;
         let Some(mut log_stream) = self.rest.log_stream.take() else {
             return Ok(NextStep::Again);
         };
         let instance_log = log_stream.instance_log;
-        match end? {
+        let end = end?;
+        self.last_error.clear();
+        match end {
+            StreamEnd::Removed => return Ok(NextStep::Removed),
             StreamEnd::Silent => return Ok(NextStep::Again),
             StreamEnd::Closed if !instance_log.has_ended => {
                 // An incomplete line is read again later, once it is complete or the container has
                 // terminated.
-                self.pending.flush().await;
                 return Ok(NextStep::Later);
             }
             StreamEnd::Closed => {}
@@ -268,7 +277,7 @@ impl ContainerTailer {
     }
 
     /// Ingests lines until the stream ends or goes idle.
-    async fn drain(&mut self) -> Result<StreamEnd, String> {
+    async fn drain(&mut self, removal: &TargetRemoval) -> Result<StreamEnd, String> {
         let ReusableState {
             log_stream: Some(log_stream),
             idle_timeout,
@@ -285,7 +294,11 @@ impl ContainerTailer {
             } else {
                 Instant::now()
             };
-            let bytes = match timeout_at(until, log_stream.stream.fill_buf()).await {
+            let read = timeout_at(until, log_stream.stream.fill_buf());
+            let Some(read) = removal.unless_idle(read).await else {
+                return Ok(StreamEnd::Removed);
+            };
+            let bytes = match read {
                 Err(_) if !self.pending.is_empty() => {
                     self.pending.flush().await;
                     continue;
@@ -302,6 +315,9 @@ impl ContainerTailer {
             self.load.add(length as u64);
             let mut last = None;
             while let Some(line) = log_stream.lines.next_line() {
+                if removal.precedes(line.time) {
+                    return Ok(StreamEnd::Removed);
+                }
                 last = Some(line.time);
                 log_stream.ingest(line, &mut self.pending);
                 self.pending.forward_full().await;
@@ -359,7 +375,7 @@ impl ContainerTailer {
 impl TargetReader for ContainerTailer {
     type ReusableState = ReusableState;
 
-    async fn follow(&mut self) {
+    async fn follow(&mut self, removal: &TargetRemoval) {
         if self.rest.log_stream.is_none() {
             // The previous reader's entries may be in flight. An empty commit waits for them, even
             // if it fails.
@@ -371,7 +387,8 @@ impl TargetReader for ContainerTailer {
         let mut error_backoff = ERROR_BACKOFF;
         while !self.rest.is_finished {
             let before = self.pending.position().get();
-            let next = self.read().await;
+            let is_last_attempt = removal.has_started();
+            let next = self.read(removal).await;
             if self.pending.position().get() != before {
                 idle_backoff.reset();
                 error_backoff.reset();
@@ -382,6 +399,7 @@ impl TargetReader for ContainerTailer {
                     self.last_error.clear();
                     continue;
                 }
+                Ok(NextStep::Removed) => return,
                 Ok(NextStep::Over) => {
                     self.publish(StateKind::Working, "has ended or does not exist");
                     self.rest.is_finished = true;
@@ -398,7 +416,16 @@ impl TargetReader for ContainerTailer {
                     error_backoff.next_delay()
                 }
             };
-            sleep(delay).await;
+            if is_last_attempt {
+                return;
+            }
+            removal.backoff(delay).await;
+        }
+    }
+
+    fn report_unread(&self) {
+        if !self.pending.is_empty() || !self.last_error.is_empty() {
+            report_incomplete(&self.container.path(), &self.pods.incomplete_logs);
         }
     }
 
