@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use engine::discovery::Target;
 
+use crate::targets::TargetLookup;
+
 /// Targets indexed by the values of their match labels.
 #[derive(Debug)]
 pub struct TargetMatcher {
     /// Maps target label names to label names on the incoming data.
     match_labels: BTreeMap<String, String>,
-    targets: HashMap<Vec<String>, Target>,
+    targets: TargetLookup<Vec<String>>,
     /// The labels to copy. Empty means all.
     labels: Vec<String>,
 }
@@ -22,21 +24,22 @@ impl TargetMatcher {
         match_labels: &BTreeMap<String, String>,
         labels: &[String],
     ) -> Self {
-        let found = targets.iter().filter_map(|target| {
-            let values = label_values(match_labels.keys(), |name| target.get(name))?;
-            Some((values, target.clone()))
-        });
         Self {
             match_labels: match_labels.clone(),
-            targets: found.collect(),
+            targets: TargetLookup::new(index_by_values(targets, match_labels)),
             labels: labels.to_vec(),
         }
     }
 
     /// Returns the same matcher for other targets.
     #[must_use]
-    pub fn with_targets(&self, targets: &[Target]) -> Self {
-        Self::new(targets, &self.match_labels, &self.labels)
+    pub fn with_targets(&self, targets: &[Target], is_discovery_pending: bool) -> Self {
+        let targets = index_by_values(targets, &self.match_labels);
+        Self {
+            match_labels: self.match_labels.clone(),
+            targets: self.targets.updated(targets, is_discovery_pending),
+            labels: self.labels.clone(),
+        }
     }
 
     /// Returns the labels to copy for an item whose labels `get` looks up.
@@ -51,6 +54,17 @@ impl TargetMatcher {
             self.labels.is_empty() || self.labels.iter().any(|copied| copied == name)
         })
     }
+}
+
+fn index_by_values(
+    targets: &[Target],
+    match_labels: &BTreeMap<String, String>,
+) -> HashMap<Vec<String>, Target> {
+    let found = targets.iter().filter_map(|target| {
+        let values = label_values(match_labels.keys(), |name| target.get(name))?;
+        Some((values, target.clone()))
+    });
+    found.collect()
 }
 
 /// Returns the values of the labels, or `None` if any is missing.

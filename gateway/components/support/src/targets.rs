@@ -1,10 +1,12 @@
 //! Code shared by the components that take targets.
 
 mod feed;
+mod lookup;
 mod tasks;
 
 use engine::{discovery::Target, graph::ComponentContext};
 pub use feed::{TargetFeed, TargetList, TargetSubscription};
+pub use lookup::TargetLookup;
 pub use tasks::TargetTasks;
 
 /// Reports an empty list, or the targets that lack `label`.

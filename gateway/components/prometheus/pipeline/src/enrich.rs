@@ -114,7 +114,10 @@ impl Processor for SeriesEnricher {
         if !change.is_limited_to(|arguments| &mut arguments.targets) {
             return Ok(None);
         }
-        let matcher = self.matcher.borrow().with_targets(&change.new.targets);
+        let matcher = self
+            .matcher
+            .borrow()
+            .with_targets(&change.new.targets, change.is_discovery_pending);
         Ok(Some(ComponentUpdate::send(&self.matcher, matcher)))
     }
 

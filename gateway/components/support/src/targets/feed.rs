@@ -13,7 +13,7 @@ use tokio::{
 
 /// How long targets are retained for discovery that has no result yet. It is limited, because the
 /// same reload may have removed some of them on purpose.
-const RETENTION_MAX: Duration = Duration::from_secs(60);
+pub(super) const RETENTION_MAX: Duration = Duration::from_secs(60);
 
 /// The latest targets and settings of a component.
 #[derive(Debug)]

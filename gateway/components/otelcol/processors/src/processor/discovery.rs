@@ -31,6 +31,7 @@ use protos::{
     AttributeValue, MemoryMeter, Signal, count_items,
     edit::{AttributeList, edit_metered},
 };
+use support::targets::TargetLookup;
 use tokio::sync::watch;
 
 use super::edited::{EditedRequest, rewrite};
@@ -116,6 +117,10 @@ impl Processor for LabelsByHost {
             return Ok(None);
         }
         let targets = index_by_host(change.new, &self.component);
+        let targets = self
+            .targets
+            .borrow()
+            .updated(targets, change.is_discovery_pending);
         Ok(Some(ComponentUpdate::send(&self.targets, targets)))
     }
 
@@ -148,7 +153,7 @@ impl Processor for LabelsByHost {
 #[derive(Debug)]
 pub struct LabelsByHost {
     component: String,
-    targets: watch::Sender<HashMap<String, Target>>,
+    targets: watch::Sender<TargetLookup<String>>,
     operation: AttributeOperation,
     associations: Vec<PodAssociation>,
 }
@@ -157,7 +162,7 @@ impl LabelsByHost {
     fn from_arguments(arguments: &Arguments, component: &str) -> Self {
         Self {
             component: component.to_owned(),
-            targets: watch::Sender::new(index_by_host(arguments, component)),
+            targets: watch::Sender::new(TargetLookup::new(index_by_host(arguments, component))),
             operation: arguments.operation_type,
             associations: arguments.pod_associations.clone(),
         }
