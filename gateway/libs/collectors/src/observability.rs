@@ -135,6 +135,9 @@ pub trait DatabaseObserver: Debug + Send + Sync + 'static {
         identity: Option<&ServerIdentity>,
         page: &mut Exposition,
     ) -> impl Future<Output = ()> + Send;
+
+    /// Writes the metrics of the embedded exporter.
+    fn write_exporter_metrics(&self, page: &mut Exposition) -> impl Future<Output = ()> + Send;
 }
 
 /// Sends an observer's output, with backpressure.

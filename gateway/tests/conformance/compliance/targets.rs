@@ -91,7 +91,11 @@ fn with_replaced(example: &ReferenceExample, names: &[&str], statements: &str) -
 async fn check_updates(example: &ReferenceExample, field: &Field) -> Result<(), String> {
     let node = TestNode::new();
     node.load(&with_targets(example, field, &["a"])).await?;
-    for names in [&["a", "b"][..], &["b"]] {
+    for names in [&["a", "b"][..], &["b"], &[], &["a"]] {
+        // Blocks do not come from discovery, and some components require one.
+        if names.is_empty() && matches!(field.kind, FieldKind::Block { .. }) {
+            continue;
+        }
         let summary = node.load(&with_targets(example, field, names)).await?;
         let is_updated = summary.updated.iter().any(|id| **id == example.id);
         require(is_updated && summary.replaced.is_empty(), || {

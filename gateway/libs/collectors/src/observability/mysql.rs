@@ -110,13 +110,12 @@ pub struct ObservedServer {
     server: Server,
     presence: super::Reachability,
     seen: MetricState,
-    /// The embedded exporter, unless an external one provides the metrics.
-    exporter: Option<MysqlCollector>,
+    exporter: MysqlCollector,
 }
 
 impl ObservedServer {
     /// Creates the observer. It connects when it runs.
-    pub fn new(options: MysqlObserverOptions, exporter: Option<MysqlCollector>) -> Self {
+    pub fn new(options: MysqlObserverOptions, exporter: MysqlCollector) -> Self {
         Self {
             server: ConnectionPool::new(Self::login(options.source.clone()), CONNECTIONS),
             options,
@@ -250,9 +249,10 @@ impl DatabaseObserver for ObservedServer {
             );
         }
         self.seen.write(&mut ExpositionWriter::new(page));
-        if let Some(exporter) = &self.exporter {
-            exporter.collect(page).await;
-        }
+    }
+
+    async fn write_exporter_metrics(&self, page: &mut Exposition) {
+        self.exporter.collect(page).await;
     }
 }
 

@@ -87,13 +87,12 @@ pub struct ObservedServer {
     tables: Tables,
     presence: super::Reachability,
     errors: Arc<errors::ErrorCounts>,
-    /// The embedded exporter, unless an external one provides the metrics.
-    exporter: Option<PostgresCollector>,
+    exporter: PostgresCollector,
 }
 
 impl ObservedServer {
     /// Creates the observer. It connects when it runs.
-    pub fn new(options: PostgresObserverOptions, exporter: Option<PostgresCollector>) -> Self {
+    pub fn new(options: PostgresObserverOptions, exporter: PostgresCollector) -> Self {
         Self {
             server: ConnectionPool::new(options.source.clone(), CONNECTIONS),
             errors: Arc::new(errors::ErrorCounts::new(
@@ -242,9 +241,10 @@ impl DatabaseObserver for ObservedServer {
             );
         }
         self.errors.write(&mut ExpositionWriter::new(page));
-        if let Some(exporter) = &self.exporter {
-            exporter.collect(page).await;
-        }
+    }
+
+    async fn write_exporter_metrics(&self, page: &mut Exposition) {
+        self.exporter.collect(page).await;
     }
 }
 

@@ -541,9 +541,8 @@ impl graph::Component for Component {
         for (name, secret, provider) in arguments.servers() {
             let source = parse_source(secret)?;
             let exporter = match arguments.prometheus_exporter.clone() {
-                _ if !arguments.targets.is_empty() => None,
-                Some(exporter) => Some(exporter.into_collector(source.clone())),
-                None => Some(exporter::default_collector(source.clone())),
+                Some(exporter) => exporter.into_collector(source.clone()),
+                None => exporter::default_collector(source.clone()),
             };
             let observer =
                 ObservedServer::new(arguments.options(source.clone(), provider), exporter);
@@ -567,10 +566,9 @@ impl graph::Component for Component {
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        if !change.is_limited_to(|arguments| &mut arguments.targets) {
-            return Ok(None);
-        }
-        Ok(self.watch.update_targets(&change.new.targets))
+        self.watch
+            .feed
+            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
     }
 
     fn exports(&self) -> Exports {

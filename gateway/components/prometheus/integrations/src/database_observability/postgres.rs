@@ -353,9 +353,8 @@ impl graph::Component for Component {
         let options = arguments.options(source.clone());
         let excluded = &arguments.exclude_databases;
         let exporter = match arguments.prometheus_exporter {
-            _ if !arguments.targets.is_empty() => None,
-            Some(exporter) => Some(exporter.into_collector(source.clone(), excluded)?),
-            None => Some(exporter::default_collector(source.clone(), excluded)),
+            Some(exporter) => exporter.into_collector(source.clone(), excluded)?,
+            None => exporter::default_collector(source.clone(), excluded),
         };
         let observer = ObservedServer::new(options, exporter);
         let database = MonitoredDatabase {
@@ -377,10 +376,9 @@ impl graph::Component for Component {
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        if !change.is_limited_to(|arguments| &mut arguments.targets) {
-            return Ok(None);
-        }
-        Ok(self.watch.update_targets(&change.new.targets))
+        self.watch
+            .feed
+            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
     }
 
     fn exports(&self) -> Exports {

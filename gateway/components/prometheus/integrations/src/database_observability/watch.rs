@@ -11,7 +11,7 @@ use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
     discovery::Target,
-    graph::{ComponentContext, ComponentError, ComponentUpdate, Health},
+    graph::{ComponentContext, ComponentError, Health},
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 use futures::{
@@ -24,6 +24,7 @@ use support::{
     receivers::loki::LogsReceiver,
     sharding::{ClusteringBlock, LocalShard},
     source_output::{AttachedState, PipelineRefused, SourceOutput},
+    targets::TargetFeed,
     time::now,
 };
 use tokio::{
@@ -49,6 +50,8 @@ pub(super) struct DatabaseMonitor<O> {
     clustering: Option<ClusteringBlock>,
     databases: Vec<Arc<MonitoredDatabase<O>>>,
     /// Targets of external exporters.
+    pub(super) feed: TargetFeed<()>,
+    /// The latest list of `feed`. The embedded exporter is used only while it is empty.
     external_targets: watch::Sender<Vec<Target>>,
     /// Server identities by instance. Kept across reloads so that scraping continues.
     identities: Arc<ServerIdentities>,
@@ -83,6 +86,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
     ) -> Self {
         Self {
             identities: ctx.reload_state(),
+            feed: TargetFeed::new((), external_targets.clone(), &ctx),
             ctx,
             forward_to,
             clustering,
@@ -90,13 +94,6 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             external_targets: watch::Sender::new(external_targets),
             failures: Mutex::default(),
         }
-    }
-
-    /// Prepares a change of the external targets. Returns `None` if it enables or disables the
-    /// built-in exporter, which runs only without them.
-    pub(super) fn update_targets(&self, targets: &[Target]) -> Option<ComponentUpdate> {
-        let keeps_exporter = self.external_targets.borrow().is_empty() == targets.is_empty();
-        keeps_exporter.then(|| ComponentUpdate::send(&self.external_targets, targets.to_vec()))
     }
 
     pub(super) fn ctx(&self) -> &ComponentContext {
@@ -130,8 +127,10 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             .map(|database| {
                 let shown = database.clone();
                 let identities = self.identities.clone();
+                let external_targets = self.external_targets.subscribe();
                 metrics_endpoints.open(&self.path(database), move |_| {
-                    shown.lookup_identity(&identities)
+                    let uses_exporter = external_targets.borrow().is_empty();
+                    shown.lookup_identity(&identities, uses_exporter)
                 })
             })
             .collect();
@@ -149,11 +148,11 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             let followed = self.follow(database, is_mine, &output, &publish);
             followed.boxed()
         });
-        let mut external_targets = self.external_targets.subscribe();
-        // They may have changed since the component was built.
-        external_targets.mark_changed();
+        let mut lists = self.feed.subscribe();
         let publishing = async {
-            while external_targets.changed().await.is_ok() {
+            loop {
+                self.external_targets
+                    .send_replace(lists.next_list().await.all());
                 publish();
             }
         };
@@ -351,6 +350,7 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
     fn lookup_identity(
         self: &Arc<Self>,
         identities: &Arc<ServerIdentities>,
+        uses_exporter: bool,
     ) -> Shared<IdentityLookup> {
         let mut under_way = self.look.lock();
         let running = under_way.as_ref().and_then(WeakShared::upgrade);
@@ -363,6 +363,9 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
             let identity = identities.0.lock().get(&database.instance).cloned();
             let mut page = Exposition::new();
             database.observer.write(identity.as_ref(), &mut page).await;
+            if uses_exporter {
+                database.observer.write_exporter_metrics(&mut page).await;
+            }
             Ok(MetricsEndpoint {
                 content_type: Exposition::CONTENT_TYPE,
                 body: page.finish().into(),
@@ -398,6 +401,8 @@ mod tests {
         async fn run(&self, _: &ServerIdentity, _: EventSender) {}
 
         async fn write(&self, _: Option<&ServerIdentity>, _: &mut Exposition) {}
+
+        async fn write_exporter_metrics(&self, _: &mut Exposition) {}
     }
 
     #[test]
