@@ -31,6 +31,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a path may be missing during a rotation, between the rename and the new file.
 const ROTATION_GAP: Duration = Duration::from_millis(100);
 
+/// How long the files from the last search of a removed pattern are listed, so that readers open them.
+const LAST_FILES_PERIOD: Duration = Duration::from_secs(2);
+
 /// Targets with a `__path__` label.
 #[derive(Clone, Debug)]
 pub struct FileTargets {
@@ -81,10 +84,24 @@ impl SearchedPattern {
         let current: HashSet<&Target> = self.files.iter().collect();
         previous.iter().any(|file| !current.contains(file))
     }
+
+    /// Returns the files that have appeared since the last search. Blocks.
+    fn find_new_files(
+        &self,
+        ignore_older_than: Duration,
+        cache: &mut DirectoryCache,
+    ) -> Vec<Target> {
+        let known: HashSet<&Target> = self.files.iter().collect();
+        let (mut files, _) = self.pattern.search(ignore_older_than, cache);
+        files.retain(|file| !known.contains(file));
+        files
+    }
 }
 
 struct SearchResult {
     patterns: Vec<SearchedPattern>,
+    /// The new files of the removed patterns.
+    last_files: Vec<Target>,
     /// The CPU time, if all patterns were searched.
     cpu_time: Option<Duration>,
 }
@@ -93,6 +110,9 @@ struct SearchResult {
 pub struct GlobSearch {
     /// Empty during a search.
     patterns: Vec<SearchedPattern>,
+    /// Files that appeared just before their pattern was removed, such as the log of a container's
+    /// last restart. Each is listed until the given time.
+    last_files: Vec<(Target, Instant)>,
     /// The origin of the next result.
     origin: ListOrigin,
     /// Targets that replace `patterns` before the next search.
@@ -116,6 +136,7 @@ impl GlobSearch {
     pub fn new(excludes: &[Glob], ignore_older_than: Duration, period: Duration) -> Self {
         Self {
             patterns: Vec::new(),
+            last_files: Vec::new(),
             origin: ListOrigin::PendingTargets,
             changed: None,
             excludes: excludes.into(),
@@ -135,7 +156,11 @@ impl GlobSearch {
         self.changed = Some(targets);
     }
 
-    fn replace_patterns(&mut self, targets: &FileTargets) -> Result<(), GlobError> {
+    /// Returns the removed patterns, apart from those that have only changed their labels.
+    fn replace_patterns(
+        &mut self,
+        targets: &FileTargets,
+    ) -> Result<Vec<SearchedPattern>, GlobError> {
         let previous = std::mem::take(&mut self.patterns).into_iter();
         let previous = previous.map(|searched| (searched.pattern.target().clone(), searched));
         let mut previous: HashMap<Target, SearchedPattern> = previous.collect();
@@ -153,7 +178,22 @@ impl GlobSearch {
         }
         self.origin = targets.origin;
         self.next = self.earliest;
-        Ok(())
+        let paths: HashSet<_> = targets.list.iter().map(LabeledPattern::path).collect();
+        previous.retain(|target, _| !paths.contains(&LabeledPattern::path(target)));
+        Ok(previous.into_values().collect())
+    }
+
+    /// The matches of all patterns, and the last files of removed ones.
+    fn list_files(&mut self) -> Vec<Target> {
+        let files = self.patterns.iter().flat_map(|searched| &searched.files);
+        if !self.last_files.is_empty() {
+            let paths: HashSet<_> = files.clone().map(LabeledPattern::path).collect();
+            self.last_files.retain(|(file, until)| {
+                Instant::now() < *until && !paths.contains(&LabeledPattern::path(file))
+            });
+        }
+        let last_files = self.last_files.iter().map(|(file, _)| file);
+        files.chain(last_files).cloned().collect()
     }
 
     /// Waits for the next search and returns the matching files. It publishes the state of each
@@ -163,10 +203,14 @@ impl GlobSearch {
     /// Fails if a pattern is invalid or the search panics.
     #[boxed]
     pub async fn find(&mut self, ctx: &ComponentContext) -> Result<FileTargets, ComponentError> {
+        let mut removed = Vec::new();
         if self.search.is_none() {
             match (self.changed.take(), self.next) {
-                (Some(targets), _) => self.replace_patterns(&targets)?,
-                (None, Some(next)) => sleep_until(next).await,
+                (Some(targets), _) => removed = self.replace_patterns(&targets)?,
+                (None, Some(next)) => {
+                    let expiries = self.last_files.iter().map(|(_, until)| *until);
+                    sleep_until(expiries.fold(next, Instant::min)).await;
+                }
                 (None, None) => std::future::pending().await,
             }
         }
@@ -174,11 +218,18 @@ impl GlobSearch {
             let patterns = std::mem::take(&mut self.patterns);
             let is_full = self.next.is_none_or(|next| next <= Instant::now());
             let age = self.ignore_older_than;
-            tokio::task::spawn_blocking(move || search_patterns(patterns, is_full, age))
+            tokio::task::spawn_blocking(move || search_patterns(patterns, &removed, is_full, age))
         });
         let result = search.await;
         self.search = None;
-        let SearchResult { patterns, cpu_time } = result?;
+        let SearchResult {
+            patterns,
+            last_files,
+            cpu_time,
+        } = result?;
+        let until = Instant::now() + LAST_FILES_PERIOD;
+        self.last_files
+            .extend(last_files.into_iter().map(|file| (file, until)));
         self.patterns = patterns;
         if let Some(cpu_time) = cpu_time {
             let pause = (cpu_time * SHARE).min(PAUSE_MAX);
@@ -186,9 +237,8 @@ impl GlobSearch {
             self.next = Some(Instant::now() + self.period.max(pause));
         }
 
-        let files = self.patterns.iter().flat_map(|searched| &searched.files);
         let found = FileTargets {
-            list: files.cloned().collect(),
+            list: self.list_files(),
             origin: self.origin,
         };
         if self.origin == ListOrigin::NewTargets {
@@ -213,11 +263,16 @@ impl GlobSearch {
 /// Searches all patterns if `is_full`, or else those without a match. Blocks.
 fn search_patterns(
     mut patterns: Vec<SearchedPattern>,
+    removed: &[SearchedPattern],
     is_full: bool,
     ignore_older_than: Duration,
 ) -> SearchResult {
     let started = clock::thread_cpu_time();
     let mut cache = DirectoryCache::default();
+    let last_files = removed
+        .iter()
+        .flat_map(|searched| searched.find_new_files(ignore_older_than, &mut cache))
+        .collect();
     let mut shrunk = Vec::new();
     for searched in &mut patterns {
         if (is_full || searched.files.is_empty()) && searched.search(ignore_older_than, &mut cache)
@@ -241,7 +296,11 @@ fn search_patterns(
                 .extend(first.into_iter().filter(|file| !second.contains(file)));
         }
     }
-    SearchResult { patterns, cpu_time }
+    SearchResult {
+        patterns,
+        last_files,
+        cpu_time,
+    }
 }
 
 #[cfg(test)]
@@ -266,7 +325,8 @@ mod tests {
         for (created, patterns, origin, expected) in [
             ("a1", "a* b*", ListOrigin::PendingTargets, "a1"),
             ("a2 b1 c1", "a* b* c*", ListOrigin::NewTargets, "a1 b1 c1"),
-            ("d1", "c*", ListOrigin::NewTargets, "c1"),
+            // The removed pattern is searched once more.
+            ("d1", "c*", ListOrigin::NewTargets, "c1 a2"),
         ] {
             for name in created.split(' ') {
                 std::fs::write(directory.path().join(name), "").unwrap();
@@ -279,6 +339,8 @@ mod tests {
             assert_eq!((found.list, found.origin), (targets(expected), origin));
             search.earliest = Some(Instant::now() + search.period);
         }
+
+        assert_eq!(search.find(&ctx).await.unwrap().list, targets("c1"));
 
         std::fs::write(directory.path().join("c2"), "").unwrap();
         search.earliest = Some(Instant::now());
