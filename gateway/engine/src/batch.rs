@@ -102,6 +102,9 @@ pub struct BatchContext {
     pub origin: Option<Arc<Origin>>,
     /// Whether the batch is one of several parts of a scrape. It is not stored in the WAL.
     pub is_partial_scrape: bool,
+    /// Whether the batch combines independent inputs, which its source retries separately after a
+    /// refusal. Delaying it would delay all of them. It is not stored in the WAL.
+    pub is_combined: bool,
     /// Whether this is Corten's own telemetry. Processing it creates no spans, which would cause an
     /// endless loop.
     pub own: bool,

@@ -61,7 +61,7 @@ mod timestamp;
 mod windows;
 mod worker;
 
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
@@ -369,10 +369,10 @@ impl Component {
     /// Waits until all rate limits allow more lines.
     ///
     /// # Errors
-    /// Fails if the wait would be too long.
-    async fn wait_for_limits(&self) -> Result<(), Refusal> {
+    /// Fails if a wait would exceed `wait_max`.
+    async fn wait_for_limits(&self, wait_max: Duration) -> Result<(), Refusal> {
         for gate in &self.blocking_limits {
-            gate.open().await?;
+            gate.open(wait_max).await?;
         }
         Ok(())
     }
@@ -467,7 +467,12 @@ impl Consumer for Component {
             if self.waits(&batch, loki) {
                 return self.enqueue(&batch, loki).await;
             }
-            self.wait_for_limits().await?;
+            let wait_max = if batch.context.is_combined {
+                limit::COMBINED_WAIT_MAX
+            } else {
+                limit::WAIT_MAX
+            };
+            self.wait_for_limits(wait_max).await?;
             let mut memory = self.ctx.working_memory(&batch);
             let (changed, effects) = self.process(loki, &batch.context.tenant, &mut memory)?;
             memory.attach_all(&mut batch.context)?;

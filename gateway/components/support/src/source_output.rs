@@ -303,6 +303,7 @@ impl SourceOutput {
                 tenant: tenant.unwrap_or_default(),
                 metadata: RequestMetadata::new(source),
                 reservation: attached.reservation.clone(),
+                is_combined: !may_wait,
                 ..BatchContext::default()
             };
             let batch = Batch {

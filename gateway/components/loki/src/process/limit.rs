@@ -20,7 +20,10 @@ use super::{
 const LABELS_MIN: usize = 10_000;
 
 /// How long a sender waits before it is told to retry. Shorter than typical client timeouts.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The same for the combined lines of several files, some of which may bypass this component.
+pub(super) const COMBINED_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Maximum retry delay, because the rate can be arbitrarily low.
 const RETRY_MAX: Duration = Duration::from_secs(86_400);
@@ -196,9 +199,9 @@ impl BlockingLimit {
     /// Waits until the rate allows for all lines that have passed.
     ///
     /// # Errors
-    /// Fails if the wait would exceed [`WAIT_MAX`].
-    pub(super) async fn open(&self) -> Result<(), Refusal> {
-        let deadline = Instant::now() + WAIT_MAX;
+    /// Fails if the wait would exceed `wait_max`.
+    pub(super) async fn open(&self, wait_max: Duration) -> Result<(), Refusal> {
+        let deadline = Instant::now() + wait_max;
         loop {
             let missing = self.with(|bucket| 1.0 - bucket.left);
             if missing <= 0.0 {
@@ -252,14 +255,15 @@ mod tests {
         let began = Instant::now();
         let mut passed = 0;
         while began.elapsed() < Duration::from_secs(60) {
-            limit.open().await.unwrap();
+            limit.open(WAIT_MAX).await.unwrap();
             limit.pass(20);
             passed += 20;
         }
         assert!((600..=640).contains(&passed), "{passed}");
 
+        limit.open(COMBINED_WAIT_MAX).await.unwrap_err();
         limit.pass(1000);
-        let refusal = limit.open().await.unwrap_err();
+        let refusal = limit.open(WAIT_MAX).await.unwrap_err();
         let RefusalKind::Throttled { retry_after } = refusal.kind else {
             panic!("{refusal:?}");
         };
@@ -268,7 +272,7 @@ mod tests {
             "{retry_after:?}"
         );
         sleep(retry_after).await;
-        limit.open().await.unwrap();
+        limit.open(WAIT_MAX).await.unwrap();
 
         let rate = LineRate {
             lines_per_second: 1e-18,
@@ -279,7 +283,7 @@ mod tests {
             bucket: Mutex::new(rate.full()),
         };
         limit.pass(1);
-        let refusal = limit.open().await.unwrap_err();
+        let refusal = limit.open(WAIT_MAX).await.unwrap_err();
         let retry_after = RETRY_MAX;
         assert_eq!(refusal.kind, RefusalKind::Throttled { retry_after });
     }

@@ -403,7 +403,9 @@ impl TenantWorker {
                 payload: payload.clone(),
             };
             let submitted = async {
-                self.component.wait_for_limits().await?;
+                self.component
+                    .wait_for_limits(super::limit::WAIT_MAX)
+                    .await?;
                 self.intake.submit(consumer, batch).await
             };
             let Err(refusal) = submitted.await else {

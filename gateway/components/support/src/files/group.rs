@@ -1,7 +1,7 @@
 //! Reads the files of one poll in one blocking call, and commits their lines as one batch.
 //!
-//! A group never waits for space. If its batch is refused, each file retries on its own, so a file
-//! whose queue is full delays no other.
+//! A group never waits for space or a rate limit. If its batch is refused, each file retries on its
+//! own, so a file whose queue is full delays no other.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,8 +28,8 @@ const FILE_BYTES: u64 = 128 << 10;
 /// Smaller groups wait for more lines, because each commit writes several disk blocks.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// How long they wait. The fraction allows for the timer's delay over several polls.
-const WAIT_MAX: Duration = Duration::from_millis(1025);
+/// How long they wait. The rest of the second allows for the timer's delay and the last poll.
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(980);
 
 /// After this long without a commit, more lines are unlikely to follow in time.
 const QUIET_AFTER: Duration = Duration::from_secs(3);
@@ -93,7 +93,8 @@ pub(super) async fn forward_group<L: LineBuffer>(
     let batches = files.iter().filter(|file| file.batch.is_some());
     let oldest = batches.map(|file| file.batch_started).min();
     let may_wait = bytes < SMALL_BYTES
-        && oldest.is_some_and(|oldest| oldest.elapsed() + work.pauses[0] <= WAIT_MAX)
+        // The poll that ends the wait may be a little early.
+        && oldest.is_some_and(|oldest| oldest.elapsed() + work.pauses[0] / 2 <= WAIT_MAX)
         && work.last_commit().is_some_and(|last| last.elapsed() < QUIET_AFTER)
         // A delay could make `stage.multiline` time out in the middle of a record.
         && !work.output.feeds_stateful_processor()

@@ -38,7 +38,7 @@ use self::{
 use super::{
     LineBuffer, StartPosition, TailSource,
     file_positions::TailerKey,
-    group::{fits_group, forward_group, split_into_groups},
+    group::{WAIT_MAX, fits_group, forward_group, split_into_groups},
     open_file::{FileStage, OpenFile},
     reader::{CloseCause, TailedFile},
 };
@@ -364,6 +364,9 @@ impl<S: TailSource> TailedFiles<S> {
                 vec![file]
             });
         } else if file.is_active() {
+            if file.batch.is_some() {
+                self.next_poll = self.next_poll.min(file.batch_started + WAIT_MAX);
+            }
             self.active.push(file);
         } else {
             self.idle.push(file);
