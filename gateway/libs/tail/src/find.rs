@@ -128,7 +128,10 @@ impl<D: FileSystem> Tailer<D> {
         let skips_history = matches!(self.start, TailStart::End { .. });
         // logrotate may compress an old file at once, which leaves no trace of its age.
         let may_be_history = |file: &RotatedFile| {
-            skips_history && file.rotated.format.is_some() && !file.has_kubelet_name
+            skips_history
+                && file.rotated.format.is_some()
+                && (!file.has_kubelet_name
+                    || self.first_cri_time(file).is_some_and(|time| time <= since))
         };
         let is_new_log = rotated
             .iter()
@@ -139,6 +142,15 @@ impl<D: FileSystem> Tailer<D> {
         }
         let first = self.between(&rotated, (since, i64::MAX), None, current.id, now)?;
         Some(first.part)
+    }
+
+    /// Returns the timestamp that the container runtime gave to a file's first line.
+    fn first_cri_time(&self, file: &RotatedFile) -> Option<u64> {
+        let (mut text, _) = self.open_older(&file.name, file.rotated.format)?;
+        let head = text.read(0, HEAD_BYTES).ok()?;
+        let field = head.split(|byte| *byte == b' ').next()?;
+        let time: jiff::Timestamp = std::str::from_utf8(field).ok()?.parse().ok()?;
+        u64::try_from(time.as_nanosecond()).ok()
     }
 
     /// Resumes at a saved position.

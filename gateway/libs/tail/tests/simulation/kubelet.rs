@@ -293,6 +293,23 @@ fn new_archive_does_not_make_an_old_pod_new() {
 }
 
 #[test]
+fn first_timestamp_shows_the_age_of_a_pod_whose_files_are_all_new() {
+    for (time, is_new) in [("00:16:40.5Z", false), ("02:16:42.5+02:00", true)] {
+        let mut node = KubeletNode::new(0);
+        node.failure_rate = 0.0;
+        let line = format!("1970-01-01T{time} stdout F first\n");
+        node.disk.append(&node.container.file, line.as_bytes());
+        node.start_at_end();
+        node.fill_and_rotate();
+        node.fill_and_rotate();
+        node.write(5);
+        node.catch_up();
+        let expected = if is_new { node.container.lines + 1 } else { 5 };
+        assert_eq!(node.agent.taken.len(), expected);
+    }
+}
+
+#[test]
 fn order_survives_the_end_of_daylight_saving_time() {
     run_seeds(|seed| {
         let mut node = KubeletNode::new(seed);
