@@ -545,6 +545,13 @@ impl<D: FileSystem> Tailer<D> {
         Some(part)
     }
 
+    /// Records the archive of a deleted file as read. After a restart, it could otherwise pass for a
+    /// copy of a successor that has the same header and modification time.
+    fn leave_archive_of(&mut self, end: ReadPosition, now: u64) {
+        let archive = self.copy(&end, end.time..=end.time, now);
+        self.left.extend(archive.map(|archive| archive.position()));
+    }
+
     /// Switches to another file.
     pub(crate) fn enter(&mut self, mut part: LogFile<D>, is_current: bool) {
         self.leave_part();
@@ -612,6 +619,9 @@ impl<D: FileSystem> Tailer<D> {
         match next {
             Some((next, is_current)) => {
                 let last = self.leave_part();
+                if let Some(last) = last.as_ref().filter(|_| is_removed && !is_continuation) {
+                    self.leave_archive_of(last.position(), now);
+                }
                 let last = last.filter(|last| !is_continuation && last.may_be_late(now));
                 self.late.extend(last);
                 let surplus = self.late.len().saturating_sub(LATE_MAX);

@@ -312,6 +312,11 @@ fn delivers_each_line_once_when_pattern_matches_rotated_files() {
 }
 
 #[test]
+fn file_that_was_compressed_while_it_was_read_is_not_repeated() {
+    run_simulation(479, false, EventPace::Hectic).unwrap();
+}
+
+#[test]
 fn resumes_after_remount() {
     let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
