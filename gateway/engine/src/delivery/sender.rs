@@ -453,9 +453,23 @@ impl QueueSender {
         body: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
+        self.stage_frame(key, plain_frame(body), items).await
+    }
+
+    /// Stages a request body that may be compressed.
+    ///
+    /// # Errors
+    /// As [`QueueSender::stage_body`].
+    #[boxed]
+    pub async fn stage_frame(
+        &self,
+        key: QueueKey,
+        frame: OtlpFrame,
+        items: u64,
+    ) -> Result<StagedWrites, Refusal> {
         let metadata = RequestMetadata::default();
         let context = batch::BatchContext::default();
-        let record = record::encode(&plain_frame(body), items, &metadata, &context);
+        let record = record::encode(&frame, items, &metadata, &context);
         self.stage_record(key, record).await
     }
 
