@@ -442,12 +442,9 @@ impl QueueSender {
         Ok(staged)
     }
 
-    /// Stages a request body that is ready to send.
-    ///
-    /// # Errors
-    /// If the queue cannot be opened, or the limit on queues has been reached.
-    #[boxed]
-    pub async fn stage_body(
+    /// Stages an uncompressed request body.
+    #[cfg(test)]
+    pub(crate) async fn stage_body(
         &self,
         key: QueueKey,
         body: Bytes,
@@ -459,7 +456,7 @@ impl QueueSender {
     /// Stages a request body that may be compressed.
     ///
     /// # Errors
-    /// As [`QueueSender::stage_body`].
+    /// If the queue cannot be opened, or the limit on queues has been reached.
     #[boxed]
     pub async fn stage_frame(
         &self,
@@ -476,7 +473,7 @@ impl QueueSender {
     /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
-    /// As [`QueueSender::stage_body`].
+    /// As [`QueueSender::stage_frame`].
     #[boxed]
     pub async fn stage_alone(
         &self,
@@ -659,7 +656,7 @@ impl Consumer for QueueSender {
                 },
                 PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
                 PayloadFamily::Loki | PayloadFamily::Pyroscope => {
-                    // Their exporters encode the requests and call `stage_body`.
+                    // Their exporters encode the requests and call `stage_frame`.
                     let message =
                         "log streams and profiles must be staged as encoded requests".to_owned();
                     return Err(Refusal::invalid("wrong_family", message));

@@ -131,7 +131,7 @@ fn build_job(
     arguments: &Arguments,
 ) -> Result<ScrapeJob, ComponentError> {
     let text = convert::convert_allocated_job(settings, &arguments.global_config)?;
-    let JobBlock { mut scrape, rules } = decode_job(text)?;
+    let JobBlock { scrape, rules } = decode_job(text)?;
 
     let url = format!(
         "{}/jobs/{}/targets?collector_id={}",
