@@ -16,6 +16,9 @@ const TRIM_PART: usize = 32;
 /// Maximum delay before a smaller amount is trimmed.
 const TRIM_DELAY: Duration = Duration::from_secs(10);
 
+/// After this delay, a trim joins any other write, so that it needs no block of its own.
+const SHARED_TRIM_DELAY: Duration = Duration::from_secs(7);
+
 pub(crate) struct Trimmer {
     threshold_bytes: u64,
     /// The index's passed bytes at the last trim.
@@ -43,7 +46,7 @@ impl Trimmer {
     /// The trims to write now.
     pub(crate) fn take_due_trims(&mut self, index: &WalIndex) -> Vec<(u32, u64, u64)> {
         let passed = index.passed_bytes.saturating_sub(self.passed_bytes);
-        let is_overdue = passed > 0 && self.last_trim_at.elapsed() >= TRIM_DELAY;
+        let is_overdue = passed > 0 && self.last_trim_at.elapsed() >= SHARED_TRIM_DELAY;
         if passed < self.threshold_bytes && !is_overdue && !self.is_forced {
             return Vec::new();
         }

@@ -10,7 +10,7 @@ use std::{
 use serde::de::DeserializeOwned;
 
 /// The size up to which a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 /// Reads a file, or returns the default if there is none. An unreadable file is logged and
 /// renamed, so that it is not overwritten.

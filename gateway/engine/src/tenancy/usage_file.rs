@@ -103,6 +103,11 @@ impl TenantRegistry {
         if states.len() <= BUFFERED_MAX {
             let mut content = Vec::new();
             serde_json::Serializer::new(&mut content).collect_map(usage)?;
+            // A counter that gains a digit then leaves the file's length unchanged.
+            content.resize(
+                content.len().next_multiple_of(state_file::SECTOR_BYTES),
+                b' ',
+            );
             state_file::update(&path, &content)?;
         } else {
             state_file::replace(&path, |file| {
