@@ -61,7 +61,12 @@ impl NamePattern {
 
     pub(super) fn is_match(&self, name: &str) -> bool {
         let is_star = |token: &NameToken| matches!(token, NameToken::Star);
-        matches_sequence(&self.0, name.chars(), is_star, NameToken::is_match)
+        // A pod's pattern is `*UID`. The end of a name rules out the other pods without backtracking.
+        let suffix = self.0.iter().rev().take_while(|token| !is_star(token));
+        suffix
+            .zip(name.chars().rev())
+            .all(|(token, character)| token.is_match(character))
+            && matches_sequence(&self.0, name.chars(), is_star, NameToken::is_match)
     }
 }
 
