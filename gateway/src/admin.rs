@@ -46,6 +46,7 @@ pub use auth::warn_if_unprotected;
 pub use live::MARK;
 pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
+pub(crate) use self::cluster::insert_problems;
 pub(crate) use self::support::hide_inline_settings;
 use crate::telemetry::redact;
 use crate::{

@@ -3,6 +3,7 @@
 mod certificates;
 mod observe;
 mod orphans;
+pub mod problems;
 mod process;
 mod profile;
 mod rates;
@@ -64,6 +65,7 @@ pub struct App {
     services: Services,
     sources: ReadSources,
     ready: AtomicBool,
+    started: tokio::time::Instant,
     /// Serialises loads. It is true once shutdown has begun, because a load would restart the
     /// graph.
     stopped: tokio::sync::Mutex<bool>,
@@ -104,6 +106,7 @@ impl App {
             services,
             sources,
             ready,
+            started: tokio::time::Instant::now(),
             stopped,
             stopping: CancellationToken::new(),
             components_stopped: tokio::sync::Mutex::default(),

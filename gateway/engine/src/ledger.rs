@@ -11,6 +11,7 @@ mod awaited_members;
 mod destination_totals;
 pub(crate) mod forecast;
 mod history;
+mod lag;
 mod parked;
 mod pause;
 mod rates;
@@ -35,6 +36,7 @@ pub use self::{
     account::{LedgerAccount, QueueBacklog},
     forecast::FillForecast,
     history::{HistorySample, INTERVAL, SignalTotals},
+    lag::QueueLag,
     parked::ParkedData,
     pause::{ManualPause, PauseError, PausedQueues},
     rates::DeliveryRate,
@@ -118,6 +120,7 @@ struct LedgerState {
     failures: RetryableFailures,
     /// By queue name.
     awaited_members: Mutex<HashMap<String, BTreeSet<String>>>,
+    lag: lag::LagTracker,
     /// The destinations whose queues no component reads.
     without_consumer: Mutex<HashSet<String>>,
     rates: DeliveryRates,

@@ -2,6 +2,7 @@
 //! metrics.
 
 mod configured;
+mod fan_out;
 mod outage_log;
 mod problems;
 mod queue_memory;
@@ -21,11 +22,12 @@ use std::{
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-pub use self::tolerance::{OutageTolerance, outage_tolerance};
+pub use self::tolerance::{OutageTolerance, outage_tolerance, seconds_until_backpressure};
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
 pub use configured::ConfiguredComponents;
+pub use fan_out::{FanOutRegistry, SharedRequest};
 pub use outage_log::OutageLog;
 pub use problems::{NodeProblem, ProblemId, ProblemKind, ProblemProbe, ProblemSeverity};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
@@ -78,6 +80,7 @@ struct ServicesInner {
     outage_log: OutageLog,
     readiness: ReadinessProbe,
     problems: ProblemProbe,
+    fan_out: FanOutRegistry,
     shared_log: Arc<SharedLogSlot>,
     shutdown: ShutdownState,
     configured: ConfiguredComponents,
@@ -139,6 +142,7 @@ impl Services {
             outage_log: OutageLog::default(),
             readiness: ReadinessProbe::default(),
             problems: ProblemProbe::default(),
+            fan_out: FanOutRegistry::default(),
             shutdown: ShutdownState::default(),
             configured: ConfiguredComponents::default(),
             shared_states: parking_lot::Mutex::default(),
@@ -315,6 +319,11 @@ impl Services {
     /// The readiness of the process.
     pub fn readiness(&self) -> &ReadinessProbe {
         &self.shared.readiness
+    }
+
+    /// The destinations that receive the same requests.
+    pub fn fan_out(&self) -> &FanOutRegistry {
+        &self.shared.fan_out
     }
 
     /// The problems of the node, as `corten status` lists them.

@@ -8,8 +8,17 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use serde_json::{Value, json};
 
-use crate::{app::App, cluster::PeerStatus};
+use super::{
+    pages::states::display_problem,
+    status::{problem_json, warning_json},
+};
+use crate::{
+    app::App,
+    cluster::PeerStatus,
+    services::{NodeProblem, ProblemSeverity},
+};
 
 /// `GET /api/v0/web/peers`: an array, empty if there is no cluster.
 pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<PeerStatus>> {
@@ -24,9 +33,27 @@ pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<PeerStatus>> 
 /// `GET /api/v0/cluster`
 pub(super) async fn cluster_status(State(app): State<Arc<App>>) -> Response {
     match app.services().cluster().status() {
-        Some(cluster_status) => Json(cluster_status).into_response(),
+        Some(status) => {
+            let mut response = json!(status);
+            insert_problems(&mut response, app.cluster_problems(&status));
+            Json(response).into_response()
+        }
         None => not_clustered(),
     }
+}
+
+/// Sets the fields `problems` and `warnings`, in the format of the status API.
+pub(crate) fn insert_problems(response: &mut Value, all: Vec<NodeProblem>) {
+    let (mut problems, mut warnings) = (Vec::new(), Vec::new());
+    for problem in all {
+        if problem.severity == ProblemSeverity::Warning {
+            warnings.push(warning_json(&display_problem(problem)));
+        } else {
+            problems.push(problem_json(&display_problem(problem)));
+        }
+    }
+    response["problems"] = problems.into();
+    response["warnings"] = warnings.into();
 }
 
 /// `POST /api/v0/cluster/forget`

@@ -12,8 +12,8 @@ mod live;
 mod manage_queue;
 mod missing;
 mod missing_data;
+mod missing_merge;
 mod overview;
-mod parked;
 mod pipeline;
 mod queues;
 pub(super) mod states;
@@ -24,6 +24,7 @@ mod trial_files;
 mod value;
 
 pub(super) use cost::node_cost;
+pub(super) use missing::search_node;
 pub(super) use overview::{cluster_overview, overview};
 pub(super) use pipeline::node_pipeline;
 pub(super) use queues::{cluster_queues, node_queues};
@@ -51,10 +52,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{peer_queries, redact};
 use crate::{
-    app::{App, REMOTE},
+    app::{
+        App, REMOTE,
+        problems::{describe_lag, describe_pause},
+    },
     cluster::HandlerGuard,
     graph::{HealthState, NodeView},
-    ledger::{LedgerAccount, ManualPause},
+    ledger::LedgerAccount,
 };
 
 /// The Content-Security-Policy: only this server's own resources may load. Labels and log lines are
@@ -242,7 +246,7 @@ fn display_state(health: HealthState) -> ui::DisplayState {
     }
 }
 
-/// Why a destination currently receives no data.
+/// Why a destination's data is delayed.
 struct StallReason {
     state: ui::DisplayState,
     message: String,
@@ -250,11 +254,22 @@ struct StallReason {
 }
 
 impl StallReason {
-    /// Returns why the account's destination receives no data, if that is the case.
+    /// Returns why the account's data is delayed, if it is.
     fn from_account(account: &LedgerAccount) -> Option<Self> {
         let backlog = account.backlog.as_ref()?;
         if let Some(pause) = &backlog.pause {
-            return Some(Self::paused(pause));
+            return Some(Self {
+                state: ui::DisplayState::Paused,
+                message: describe_pause(pause),
+                since: Some(pause.since),
+            });
+        }
+        if let Some(lag) = &backlog.lag {
+            return Some(Self {
+                state: ui::DisplayState::Waiting,
+                message: describe_lag(account, lag),
+                since: backlog.oldest,
+            });
         }
         let failure = backlog.last_failure.as_ref()?;
         Some(Self {
@@ -262,19 +277,6 @@ impl StallReason {
             message: redact::text(&failure.message).into_owned(),
             since: failure.since,
         })
-    }
-
-    fn paused(pause: &ManualPause) -> Self {
-        let ManualPause { name, since } = pause;
-        let message = format!(
-            "delivery is paused; resume it on the Queues page or with `corten queue resume \
-             {name}`"
-        );
-        Self {
-            state: ui::DisplayState::Paused,
-            message,
-            since: Some(*since),
-        }
     }
 }
 

@@ -29,6 +29,8 @@ const HANDLER: &str = "?";
 pub(super) enum PeerQuery {
     /// Requests a member's largest sources of data in the last `seconds`.
     Cost { seconds: u64, order: ui::CostOrder },
+    /// Requests a member's targets and recent data that match a search.
+    Missing(String),
     /// Requests a member's [`ui::OverviewPage`].
     Overview,
     /// Requests a member's [`ui::PipelineNode`]s for a module, or `null` if it has no such module.
@@ -169,6 +171,9 @@ async fn respond_locally(app: &App, query: &PeerQuery) -> String {
     let response = match query {
         PeerQuery::Cost { seconds, order } => {
             serde_json::to_string(&super::pages::node_cost(app, *seconds, *order))
+        }
+        PeerQuery::Missing(text) => {
+            serde_json::to_string(&Box::pin(super::pages::search_node(app, text)).await)
         }
         PeerQuery::Overview => serde_json::to_string(&super::pages::overview(app).await),
         PeerQuery::Pipeline(module) => {

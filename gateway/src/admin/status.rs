@@ -71,6 +71,7 @@ fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
         "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
         "paused": queue.paused.is_some(),
         "setback": failure,
+        "behind": queue.behind.is_some(),
         "noConsumer": queue.has_no_consumer,
         "parkedItems": queue.parked.as_ref().map_or(0, |parked| parked.items),
     })
@@ -83,6 +84,7 @@ fn overview_json(overview: &OverviewPage) -> Value {
         (&overview.losses, None),
         (&overview.pipeline_problems, None),
         (&overview.refusals, Some("refused")),
+        (&overview.behind, Some("behind")),
         (&overview.parked, Some("parked")),
         (&overview.targets_down, Some("targetDown")),
     ] {
@@ -93,11 +95,7 @@ fn overview_json(overview: &OverviewPage) -> Value {
             problems.push(problem);
         }
     }
-    let warnings: Vec<_> = overview
-        .warnings
-        .iter()
-        .map(|warning| json!({ "component": warning.component, "message": warning.message }))
-        .collect();
+    let warnings: Vec<_> = overview.warnings.iter().map(warning_json).collect();
 
     let mut status = json!({
         "state": state.word(),
@@ -121,13 +119,17 @@ fn overview_json(overview: &OverviewPage) -> Value {
     status
 }
 
-fn problem_json(problem: &HealthProblem) -> Value {
+pub(super) fn problem_json(problem: &HealthProblem) -> Value {
     json!({
         "state": problem.state.word(),
         "component": problem.component,
         "message": problem.message,
         "since": problem.since.map(unix_seconds),
     })
+}
+
+pub(super) fn warning_json(warning: &HealthProblem) -> Value {
+    json!({ "component": warning.component, "message": warning.message })
 }
 
 /// Rates are in items per second. `queued` is the current number of items, which the flow's last

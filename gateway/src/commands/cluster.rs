@@ -17,6 +17,8 @@ use super::{
     write_out,
 };
 use crate::{
+    admin::insert_problems,
+    app::problems::list_cluster_problems,
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
     cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions, OrderTimeout},
     net::ListenAddress,
@@ -141,84 +143,26 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
         let _ = writeln!(text, "{}", escape_control(summary));
     }
 
-    let problems = list_problems(cluster_status);
-    for problem in &problems {
-        let _ = writeln!(text, "{problem}");
+    for (list, prefix) in [("problems", ""), ("warnings", "warning: ")] {
+        for problem in cluster_status[list].as_array().into_iter().flatten() {
+            let _ = writeln!(
+                text,
+                "{prefix}{}",
+                escape_control(&string(&problem["message"]))
+            );
+        }
     }
-    (text, problems.is_empty())
+    (text, cluster_status["problems"][0].is_null())
 }
 
-fn list_problems(cluster_status: &Value) -> Vec<String> {
-    let list = |key: &str| {
-        let names = cluster_status[key].as_array().into_iter().flatten();
-        let names: Vec<&str> = names.filter_map(Value::as_str).collect();
-        names.join(", ")
-    };
-    let mut problems = Vec::new();
-    let mut report = |applies: bool, message: String| {
-        if applies {
-            problems.push(message);
-        }
-    };
-    let fault = cluster_status["gossipFault"].as_str();
-    report(
-        fault.is_some(),
-        format!("gossip is down on this node: {}", fault.unwrap_or_default()),
-    );
-    let missing = list("missing");
-    report(
-        !missing.is_empty(),
-        format!("unreachable members: {missing}"),
-    );
-    for name in cluster_status["missing"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-    {
-        let backlog = cluster_status["missingPendingBytes"][name].as_u64();
-        report(
-            true,
-            format!("  {name}: {}", ui::ClusterPage::backlog_warning(backlog)),
-        );
+/// A node of an earlier release returns no list, and must not look healthy during an upgrade.
+fn with_problems(mut response: Value) -> Result<Value, CommandError> {
+    if response.is_object() && response["problems"].is_null() {
+        let status = serde_json::from_value(response.clone())
+            .map_err(|error| format!("the node's response is invalid: {error}"))?;
+        insert_problems(&mut response, list_cluster_problems(&status, false));
     }
-    let conflicts = list("conflicts");
-    report(
-        !conflicts.is_empty(),
-        format!("names used by more than one live member: {conflicts}"),
-    );
-    let configurations = list("configurations");
-    report(
-        !configurations.is_empty(),
-        format!("members run different configurations: {configurations}"),
-    );
-    let left_out = cluster_status["leftOut"].as_u64().unwrap_or_default();
-    report(
-        left_out > 0,
-        format!("{left_out} members exceed the cluster size limit and are assigned no work"),
-    );
-    report(
-        cluster_status["minority"] == true,
-        cluster_status["quorumProblem"]
-            .as_str()
-            .unwrap_or("no quorum: this node sees half of the known members or fewer")
-            .to_owned(),
-    );
-    report(
-        cluster_status["superseded"] == true,
-        "a newer process with this node's name has taken over its shard".to_owned(),
-    );
-    report(
-        cluster_status["admitted"] == false,
-        "the cluster is too small; scraping is paused (--cluster.wait-for-size)".to_owned(),
-    );
-
-    let member_problems = cluster_status["memberProblems"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    problems.extend(member_problems.filter_map(Value::as_str).map(str::to_owned));
-    problems
+    Ok(response)
 }
 
 /// Builds the cluster options from the flags. Returns `None` if clustering is disabled.
@@ -555,7 +499,7 @@ mod tests {
             "workRate": 4096,
         });
         let mut cluster_status = json!({ "peers": [peer], "admitted": true, "missing": [] });
-        let (text, is_healthy) = format_members(&cluster_status);
+        let (text, is_healthy) = format_members(&with_problems(cluster_status.clone()).unwrap());
         assert!(is_healthy, "{text}");
         assert!(
             text.contains("a *")
@@ -567,7 +511,7 @@ mod tests {
         cluster_status["missing"] = json!(["b"]);
         cluster_status["gossipFault"] = json!("the port is taken");
         cluster_status["admitted"] = json!(false);
-        let (text, is_healthy) = format_members(&cluster_status);
+        let (text, is_healthy) = format_members(&with_problems(cluster_status).unwrap());
         assert!(!is_healthy);
         assert!(
             text.contains("unreachable members: b")

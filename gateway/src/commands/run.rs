@@ -198,6 +198,7 @@ async fn serve_until_stopped(
     let stall = options.drain_timeout.is_none().then_some(stall);
     let app = Arc::new(app.stopping_within(options.shutdown_deadline, drain, stall));
     app.publish_readiness();
+    app.publish_problems();
 
     let listener = app
         .services()

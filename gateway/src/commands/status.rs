@@ -66,6 +66,8 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
         let message = json_string(&problem["message"]);
         let state = if problem["targetDown"] == true {
             "target down"
+        } else if problem["behind"] == true {
+            "behind"
         } else if problem["parked"] == true {
             "parked data"
         } else if problem["refused"] == true {
@@ -77,7 +79,9 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
     }
 
     for warning in json_array(&status["warnings"]) {
-        let _ = writeln!(text, "  warning: {}", component_line(warning));
+        let component = escape_control(warning["component"].as_str().unwrap_or(whole));
+        let message = json_string(&warning["message"]);
+        let _ = writeln!(text, "  warning: {component}: {message}");
     }
 
     text.extend(
@@ -213,6 +217,8 @@ fn queues_table(status: &Value, columns: usize) -> String {
             "no consumer".to_owned()
         } else if queue["paused"] == true {
             "paused".to_owned()
+        } else if queue["behind"] == true {
+            "behind".to_owned()
         } else if failure.is_object() {
             format!("retrying in {} s", json_number(&failure["retryInSeconds"]))
         } else if let parked @ 1.. = json_number(&queue["parkedItems"]) {

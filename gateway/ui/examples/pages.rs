@@ -148,6 +148,7 @@ fn overview_page(frame: &PageContext) -> OverviewPage {
                     .into(),
             since: Some(frame.now - Duration::from_secs(760)),
         }],
+        behind: Vec::new(),
         parked: Vec::new(),
         targets_down: Vec::new(),
         warnings: Vec::new(),
@@ -487,7 +488,8 @@ fn missing_page() -> MissingDataPage {
     };
 
     MissingDataPage {
-        losses: std::collections::BTreeMap::new(),
+        losses: Vec::new(),
+        unreachable: Vec::new(),
         unmatched: None,
         recent: Vec::new(),
         query: "10.0.4.3".into(),
@@ -574,9 +576,13 @@ fn cluster_page(frame: &PageContext) -> ClusterPage {
     ClusterPage {
         name: "prod".into(),
         members: (1..=3).map(member).collect(),
-        faults: Vec::new(),
-        remarks: Vec::new(),
-        missing: vec![("gateway-4".into(), Some(48 << 20))],
+        problems: vec![HealthProblem {
+            state: DisplayState::Bad,
+            component: None,
+            message: "unreachable members: gateway-4 (its last known backlog is 48 MiB)".into(),
+            since: None,
+        }],
+        has_missing_members: true,
         sought: OwnerQuery {
             query: TRACE.into(),
             trace: Some(trace_owner(frame)),

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::{
-    CostOrder, DisplayState, OwnerQuery, PageContext,
+    CostOrder, DisplayState, HealthProblem, OwnerQuery, PageContext,
     frame::{NavigationTab, nothing, verdict},
     selection, units,
 };
@@ -15,12 +15,10 @@ pub struct ClusterPage {
     pub name: String,
     /// The known members.
     pub members: Vec<MemberRow>,
-    /// Problems that need attention.
-    pub faults: Vec<String>,
-    /// Observations that may be intentional.
-    pub remarks: Vec<String>,
-    /// Members that became unreachable without leaving, each with its last known backlog in bytes.
-    pub missing: Vec<(String, Option<u64>)>,
+    /// The cluster's problems and warnings, worst first.
+    pub problems: Vec<HealthProblem>,
+    /// Whether any members became unreachable without leaving.
+    pub has_missing_members: bool,
     /// The owner lookup.
     pub sought: OwnerQuery,
 }
@@ -67,48 +65,36 @@ impl ClusterPage {
         frame.page(NavigationTab::Cluster, "Cluster", &content)
     }
 
-    /// Describes the last known backlog of an unreachable member. It may have accepted more since.
-    pub fn backlog_warning(bytes: Option<u64>) -> String {
-        let backlog = match bytes {
-            Some(bytes) => format!("Its last known backlog is {}", units::bytes(bytes)),
-            None => "Its backlog is unknown".to_owned(),
-        };
-        format!("{backlog}; keep its disk until it restarts or its WAL is adopted.")
-    }
-
     fn content(&self, frame: &PageContext) -> Markup {
         let active = self
             .members
             .iter()
             .filter(|member| member.state == "participant")
             .count();
-        let (state, sentence) = match (self.faults.is_empty(), self.missing.len()) {
-            (false, _) => (
+        let (state, sentence) = match self.problems.first().map(|problem| problem.state) {
+            Some(DisplayState::Bad) => (
                 DisplayState::Bad,
                 "The cluster needs your attention.".to_owned(),
             ),
-            (true, 0) => (DisplayState::Good, format!("{active} nodes are active.")),
-            (true, 1) => (
-                DisplayState::Waiting,
-                format!("{active} nodes are active, and one is missing."),
+            Some(DisplayState::Unknown) => (
+                DisplayState::Unknown,
+                "This node is still starting.".to_owned(),
             ),
-            (true, many) => (
-                DisplayState::Waiting,
-                format!("{active} nodes are active, and {many} are missing."),
-            ),
+            _ => (DisplayState::Good, format!("{active} nodes are active.")),
         };
 
         let total =
             |part: fn(&MemberRow) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
-            p { @if self.missing.is_empty() { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
+            p { @if !self.has_missing_members { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
-            @for notice in self.faults.iter().chain(&self.remarks) { p { (notice) } }
-            @for (name, backlog) in &self.missing { p { "Unreachable: " (name) ". " (Self::backlog_warning(*backlog)) } }
         };
 
         html! {
             (verdict(state, &sentence, &more))
+            @if !self.problems.is_empty() {
+                ul.problems { @for problem in &self.problems { (problem.draw(frame)) } }
+            }
             h2 { "Members" }
             div.scroll {
                 table {

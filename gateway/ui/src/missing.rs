@@ -15,8 +15,9 @@ use crate::{
 /// Labels of a target.
 pub type Labels = Vec<(String, String)>;
 
-/// A search and its results.
-#[derive(Clone, Debug, Default)]
+/// A search and its results. Cluster members exchange it as JSON, so field names must stay.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct MissingDataPage {
     /// The search terms.
     pub query: String,
@@ -33,15 +34,18 @@ pub struct MissingDataPage {
     /// The message of a matching pattern or file that yields nothing, and the ID of its component.
     pub unmatched: Option<(String, String)>,
     /// Possible causes if the data was not found: items by component ID and outcome.
-    pub losses: BTreeMap<(String, String), u64>,
+    pub losses: Vec<((String, String), u64)>,
+    /// The cluster members that did not respond.
+    pub unreachable: Vec<String>,
     /// Whether the results were truncated.
     pub is_cut: bool,
     /// The result of the trace lookup, if the query is a trace ID.
+    #[serde(skip)]
     pub trace: Option<TraceReport>,
 }
 
 /// A metric or service whose data reached a destination.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct RecentData {
     /// The label that identifies it, such as `__name__` or `service.name`, and its value.
     pub label: (String, String),
@@ -52,7 +56,7 @@ pub struct RecentData {
 }
 
 /// A discovered target.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DiscoveredTarget {
     /// The ID of the discovery component.
     pub component: String,
@@ -61,7 +65,7 @@ pub struct DiscoveredTarget {
 }
 
 /// A label set and the effect of one component's relabel rules on it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct RelabelExplanation {
     /// The ID of the relabel component.
     pub component: String,
@@ -74,7 +78,7 @@ pub struct RelabelExplanation {
 }
 
 /// The effect of one relabel rule.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct RelabelStep {
     /// The one-based number of the rule.
     pub number: usize,
@@ -87,7 +91,7 @@ pub struct RelabelStep {
 }
 
 /// A target that a component scrapes or reads.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ScrapedTarget {
     /// The ID of that component.
     pub component: String,
@@ -101,7 +105,7 @@ pub struct ScrapedTarget {
     pub last: String,
     /// The last error, if any.
     pub error: String,
-    /// The cluster member that owns the target, if it is not this node.
+    /// The cluster member that owns the target. Empty without a cluster.
     pub node: String,
 }
 
@@ -178,7 +182,7 @@ impl MissingDataPage {
             (_, Some(target), _) if !target.node.is_empty() => (
                 DisplayState::Unknown,
                 format!(
-                    "The target is scraped by the cluster member {}. Search on that node.",
+                    "The target belongs to the cluster member {}, which has reported no scrape.",
                     target.node
                 ),
             ),
@@ -213,6 +217,7 @@ impl MissingDataPage {
         let (state, sentence) = self.sentence();
         let more = html! {
             p { (self.looked) @if self.looked == 1 { " component was" } @else { " components were" } " searched." }
+            @if !self.unreachable.is_empty() { p.error { "The search omits nodes that did not respond: " (self.unreachable.join(", ")) } }
             @if self.found.is_empty() && self.relabelled.is_empty() && self.scraped.is_empty() && self.recent.is_empty() {
                 p { "For a target or file, check the discovery component's settings and \
                      permissions. Metrics and services are found only in sampled batches, so \

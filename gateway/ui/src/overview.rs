@@ -29,6 +29,8 @@ pub struct OverviewPage {
     pub refusals: Vec<HealthProblem>,
     /// The current problems.
     pub pipeline_problems: Vec<HealthProblem>,
+    /// The queues that hold old data and are not catching up, by destination and signal.
+    pub behind: Vec<HealthProblem>,
     /// The parked data, by destination, signal and tenant.
     pub parked: Vec<HealthProblem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
@@ -133,6 +135,7 @@ impl OverviewPage {
         self.losses
             .iter()
             .chain(&self.pipeline_problems)
+            .chain(&self.behind)
             .chain(&self.parked)
             .chain(&self.refusals)
             .chain(&self.targets_down)
@@ -188,6 +191,10 @@ impl OverviewPage {
                     (text, DisplayState::Waiting)
                 }
             },
+            _ if !self.behind.is_empty() => {
+                let text = "Delivery to a destination is behind; its data is queued on disk.";
+                (text.to_owned(), DisplayState::Waiting)
+            }
             DisplayState::Paused => (
                 "Delivery to a destination is paused; its data is queued on disk.".to_owned(),
                 DisplayState::Paused,
@@ -205,7 +212,7 @@ impl OverviewPage {
                 (text.to_owned(), DisplayState::Waiting)
             }
             DisplayState::Unknown => (
-                "Some components are still starting.".to_owned(),
+                "A node or component is still starting.".to_owned(),
                 DisplayState::Unknown,
             ),
             DisplayState::Good => {
@@ -347,7 +354,7 @@ fn headline(summary: &str, causes: &[HealthProblem]) -> String {
 }
 
 impl HealthProblem {
-    fn draw(&self, frame: &PageContext) -> Markup {
+    pub(crate) fn draw(&self, frame: &PageContext) -> Markup {
         html! {
             li.(self.state.class()) {
                 (self.state.mark())

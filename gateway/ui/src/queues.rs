@@ -61,6 +61,9 @@ pub struct QueueRow {
     pub can_be_paused: bool,
     /// The current delivery failure, if any.
     pub setback: Option<RetryableFailure>,
+    /// The rates and the last error, if it holds old data and is not catching up.
+    #[serde(default)]
+    pub behind: Option<String>,
     /// The part of the queued data that is parked, if any.
     #[serde(default)]
     pub parked: Option<ParkedSummary>,
@@ -289,6 +292,7 @@ impl QueueRow {
                             }
                         },
                         (None, _) if self.has_no_consumer => { (DisplayState::Bad.mark()) " no consumer: the destination is not in the configuration" },
+                        (None, _) if self.behind.is_some() => { (DisplayState::Waiting.mark()) " " (self.behind.as_deref().unwrap_or_default()) },
                         (None, None) => { (DisplayState::Good.mark()) " delivering" },
                         (None, Some(setback)) => {
                             (DisplayState::Waiting.mark()) " " (setback.message)

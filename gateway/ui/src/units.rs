@@ -78,7 +78,7 @@ fn three_digits(number: f64) -> String {
 }
 
 /// `350 ms`, `12 s`, `3 min`, `2 h 5 min`, `4 days`
-pub(crate) fn duration(duration: Duration) -> String {
+pub fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let minutes = seconds / 60;
     let hours = seconds / 3600;

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::{frame::name, units};
 
 /// A value.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum DisplayValue {
     /// `null`, a number or a boolean, shown verbatim.
     Plain(String),
@@ -23,7 +23,7 @@ pub enum DisplayValue {
 }
 
 /// An attribute or a block.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum DisplayStatement {
     /// `name = value`
     Attribute(String, DisplayValue),

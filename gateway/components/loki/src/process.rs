@@ -44,6 +44,7 @@ mod logfmt;
 mod matcher;
 mod metadata;
 mod metrics;
+mod missing_source;
 mod multiline;
 mod parse_failure;
 mod pattern;
@@ -196,7 +197,7 @@ pub enum StageBlock {
 
 impl StageBlock {
     fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn PipelineStage>, ComponentError> {
-        Ok(match self {
+        let stage: Box<dyn PipelineStage> = match self {
             Self::Cri(stage) => Box::new(stage.build(builder)),
             Self::Decolorize(stage) => Box::new(stage.clone()),
             Self::Docker(stage) => Box::new(stage.build(builder)),
@@ -228,7 +229,8 @@ impl StageBlock {
             Self::Timestamp(stage) => Box::new(stage.build(builder.failure_log())?),
             Self::Truncate(stage) => Box::new(stage.build(builder)),
             Self::WindowsEvent(stage) => Box::new(stage.clone()),
-        })
+        };
+        Ok(missing_source::with_source_check(self, stage, builder))
     }
 }
 

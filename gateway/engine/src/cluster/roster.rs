@@ -19,10 +19,11 @@ pub(super) const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
 const VOTERS_MIN: usize = 3;
 
 /// The part of its cluster that a node is in contact with. The numbers are gossiped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Quorum {
     /// The node is new, and has not found its cluster.
+    #[default]
     Unjoined = 0,
     /// Less than half.
     Minority = 1,
@@ -287,7 +288,8 @@ impl Roster {
                 "this node has not joined a cluster, because --cluster.join-addresses resolves to no other node".to_owned()
             }
             Some(Quorum::Unjoined) => {
-                "this node has not joined a cluster, because it cannot reach the nodes in --cluster.join-addresses".to_owned()
+                "this node has not joined a cluster, because it cannot reach the nodes in --cluster.join-addresses \
+                 (check that all nodes have the same cluster key and --cluster.name, and that UDP is allowed on the gossip port)".to_owned()
             }
             Some(_) => "this node is new, and its peers cannot reach a majority".to_owned(),
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ring::{Health, Member, State, View};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
@@ -11,7 +11,7 @@ use super::{
 };
 
 /// A member, in the format of Alloy's API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerStatus {
     /// The node name.
@@ -43,14 +43,15 @@ pub struct PeerStatus {
 }
 
 /// The cluster's status from one node's point of view.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
     /// Whether clustered components are running (`--cluster.wait-for-size`).
     pub admitted: bool,
     /// The part of the cluster that this node is in contact with.
+    #[serde(skip_deserializing)]
     pub quorum: Quorum,
     /// The cause, effect and remedy, unless that is a majority.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,6 +87,7 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zones: Option<ZoneStatus>,
     /// The live members.
+    #[serde(skip_deserializing)]
     pub peers: Vec<PeerStatus>,
 }
 

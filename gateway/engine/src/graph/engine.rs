@@ -8,6 +8,7 @@ mod listeners;
 mod load;
 mod secret_exports;
 mod values;
+mod variables;
 mod view;
 
 use std::{sync::Arc, time::Duration};

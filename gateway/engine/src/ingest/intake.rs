@@ -445,6 +445,9 @@ impl Intake {
                 *queue = queue.clone().for_transfer();
             }
         }
+        if self.backpressure != Backpressure::Skip {
+            self.services.fan_out().record(&staged);
+        }
 
         let mut skipped: Vec<String> = Vec::new();
         // The WAL does not report whose share is full, so droppable records are then written last.

@@ -9,8 +9,8 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    DeliveryRate, Ledger, LedgerLabels, ManualPause, ParkedData, QueueLabels, RetryableFailure,
-    forecast, rates::DeliveredTotals,
+    DeliveryRate, Ledger, LedgerLabels, ManualPause, ParkedData, QueueLabels, QueueLag,
+    RetryableFailure, forecast, lag::tracked_age, rates::DeliveredTotals,
 };
 use crate::batch::{QueueKey, QueueLocation, Signal, Tenant, shared_log::UnreadData};
 
@@ -60,6 +60,8 @@ pub struct QueueBacklog {
     pub pause: Option<ManualPause>,
     /// The failure that is currently delaying the data that is not parked.
     pub last_failure: Option<RetryableFailure>,
+    /// Set if the queue holds old data and is not catching up.
+    pub lag: Option<Box<QueueLag>>,
     /// The part of the pending data that is parked.
     pub parked: Option<ParkedData>,
     /// The cluster members whose older samples some of the pending data waits for, sorted.
@@ -81,6 +83,14 @@ impl LedgerAccount {
             dead_lettered: BTreeMap::new(),
             backlog: None,
         })
+    }
+
+    pub(super) fn queue_labels(&self) -> QueueLabels {
+        QueueLabels {
+            component: self.component.clone(),
+            signal: self.signal.as_str(),
+            tenant: self.tenant.clone(),
+        }
     }
 
     /// Compares in the order of [`QueueLabels`].
@@ -105,21 +115,17 @@ impl Ledger {
     /// Samples the delivered totals, from which the delivery rates are computed.
     pub(super) fn sample_rates(&self, accounts: &[LedgerAccount]) {
         let delivered = accounts.iter().filter_map(|account| {
-            let labels = QueueLabels {
-                component: account.component.clone(),
-                signal: account.signal.as_str(),
-                tenant: account.tenant.clone(),
-            };
             let delivered = DeliveredTotals {
                 accepted: account.accepted,
                 items: account.delivered,
                 bytes: account.backlog.as_ref()?.delivered_bytes,
             };
-            Some((labels, delivered))
+            Some((account.queue_labels(), delivered))
         });
         self.shared
             .rates
             .observe(Instant::now(), delivered.collect());
+        self.shared.lag.observe(Instant::now(), accounts);
     }
 
     /// Replaces the set of destinations whose queues no component reads.
@@ -151,12 +157,21 @@ impl Ledger {
         let retiring = self.shared.retiring();
         let mut parked = BTreeMap::new();
         let mut awaited = BTreeMap::new();
+        let mut oldest_unparked = BTreeMap::new();
         let queues = self
             .shared
             .queues(&retiring, UnreadData::add_to_totals, |labels, stats| {
                 self.shared.add_parked(&mut parked, labels, stats);
                 self.shared
                     .add_awaited_members(&mut awaited, labels, &stats.name);
+                if tracked_age(stats.oldest).is_some()
+                    && !QueueLocation::from_queue_name(&stats.name).is_parked()
+                {
+                    let oldest = oldest_unparked
+                        .entry(labels.clone())
+                        .or_insert(stats.oldest);
+                    *oldest = stats.oldest.min(*oldest);
+                }
             });
         let rows = self.shared.rows(&queues);
         drop(retiring);
@@ -209,7 +224,13 @@ impl Ledger {
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
                 };
+                let oldest = if parked.contains_key(labels) {
+                    oldest_unparked.remove(labels).flatten()
+                } else {
+                    stats.oldest
+                };
                 account.backlog = Some(QueueBacklog {
+                    lag: self.shared.lag.lag(labels, oldest),
                     speed: self.shared.rates.rate_at(now, labels, delivered),
                     parked: parked.remove(labels),
                     waiting_for: awaited.remove(labels).into_iter().flatten().collect(),
@@ -237,6 +258,7 @@ impl Ledger {
             seconds_to_full,
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
+            lag: None,
             parked: None,
             waiting_for: Vec::new(),
             has_no_consumer: stats.items > 0

@@ -53,6 +53,7 @@ fn failure_key(queue: &str) -> String {
 impl Ledger {
     /// Records a failed delivery attempt.
     pub fn record_failure(&self, queue: &str, failure: RetryableFailure) {
+        self.record_request_error(queue, &failure.message);
         let mut known = self.shared.failures.0.lock();
         known.insert(failure_key(queue), failure);
     }

@@ -40,9 +40,10 @@ pub enum ProblemKind {
     NoConsumer,
     /// A queue of the component is backing off.
     DestinationFailing,
-    /// A queue delivers, but does not catch up. The subject is the signal.
+    /// A queue holds old data and is not catching up. The subject is the signal.
     QueueBehind,
-    /// A failing destination will stop a healthy one when its queue is full.
+    /// A failing destination will stop a healthy one when its queue is full. The subject is the
+    /// destination and the signal.
     SharedBackpressure,
     /// An operator has paused delivery. The subject is the destination.
     Paused,

@@ -1,8 +1,8 @@
-//! Estimates how long all backends could be down before a destination reaches a limit.
+//! Estimates how long backends can be down before a destination reaches a limit.
 
 use std::time::Duration;
 
-use super::Services;
+use super::{Services, SharedRequest};
 use crate::{
     batch::{QueueKey, QueueLocation, Tenant},
     ledger::{LedgerAccount, forecast},
@@ -77,6 +77,64 @@ pub fn outage_tolerance(
         time,
         limit: format!("the {limit} of {destination}"),
     })
+}
+
+/// The time until a failing destination refuses the requests that it shares with others, or `None`
+/// if it drops data first. It is infinite without recent input. `failing` has the accounts of all
+/// failing queues.
+pub fn seconds_until_backpressure(
+    services: &Services,
+    destination: &str,
+    shared: &SharedRequest,
+    failing: &[&LedgerAccount],
+) -> Option<f64> {
+    let limits = services.queues().limits(destination)?;
+    if shared.drops_newest || limits.queue.policy == wal::Policy::DropOldest {
+        return None;
+    }
+
+    let sizes = [limits.queue.bytes, limits.queue.records, limits.queue.items];
+    let (mut own, mut all) = (QueueGrowth::default(), QueueGrowth::default());
+    let mut until_limit = f64::INFINITY;
+    for account in failing {
+        let (Some(backlog), Some(mut growth)) =
+            (&account.backlog, QueueGrowth::measure(services, account))
+        else {
+            continue;
+        };
+        if let Some(lag) = &backlog.lag {
+            let retained = (1.0 - lag.delivered_rate / lag.accepted_rate).max(0.0);
+            growth.per_second = growth.per_second.map(|rate| rate * retained);
+        }
+        all.add(&growth);
+        if account.component == destination {
+            own.add(&growth);
+            until_limit = until_limit.min(growth.seconds_until(sizes));
+            if let Some(age_max) = limits.queue.age {
+                let age = backlog.oldest.and_then(|oldest| oldest.elapsed().ok());
+                until_limit = until_limit.min(
+                    age_max
+                        .saturating_sub(age.unwrap_or_default())
+                        .as_secs_f64(),
+                );
+            }
+        }
+    }
+
+    // A sixteenth of a share is reserved for new tenants.
+    let share = largest_share(services).map(|share| share / 16 * 15);
+    let capacity = services
+        .wal()
+        .room()
+        .1
+        .map(|free| free.saturating_add(all.pending[0] as u64));
+    let until_share = own
+        .seconds_until([share, None, None])
+        .min(all.seconds_until([capacity, None, None]));
+
+    let has_limit = limits.queue.age.is_some() || sizes.iter().any(Option::is_some);
+    let drops_first = shared.drops_at_queue_limit && has_limit && until_limit <= until_share;
+    (!drops_first).then_some(until_limit.min(until_share))
 }
 
 /// The bytes that one of `n` destinations can hold: `(n + 1) / 2n` of the WAL.

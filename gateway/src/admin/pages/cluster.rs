@@ -4,7 +4,7 @@ use axum::{extract::Query, response::Response};
 use serde::Deserialize;
 use ui::{ClusterPage, MemberRow, OwnerQuery, TenantDataNode, TraceOwner};
 
-use super::PageRequest;
+use super::{PageRequest, states::display_problem};
 use crate::{
     admin::peer_queries::{self, PeerQuery, PeerResponses, TenantCounts, trace_id},
     app::App,
@@ -21,29 +21,23 @@ pub(super) struct SearchQuery {
 
 pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>) -> Response {
     let cluster_status = request.app.services().cluster().status();
-    let mut cluster = cluster_status.map(cluster_page);
+    let mut cluster = cluster_status.map(|status| cluster_page(&request.app, status));
     if let Some(cluster) = &mut cluster {
         cluster.sought = find_owners(&request.app, search.q.trim()).await;
     }
     request.respond(ClusterPage::render(cluster.as_ref(), &request.frame))
 }
 
-fn cluster_page(cluster_status: ClusterStatus) -> ClusterPage {
+fn cluster_page(app: &App, cluster_status: ClusterStatus) -> ClusterPage {
     ClusterPage {
-        faults: list_faults(&cluster_status),
-        remarks: list_remarks(&cluster_status),
+        problems: app
+            .cluster_problems(&cluster_status)
+            .into_iter()
+            .map(display_problem)
+            .collect(),
         name: cluster_status.cluster,
         members: cluster_status.peers.into_iter().map(member_row).collect(),
-        missing: cluster_status
-            .missing
-            .iter()
-            .map(|name| {
-                (
-                    name.clone(),
-                    cluster_status.missing_pending_bytes.get(name).copied(),
-                )
-            })
-            .collect(),
+        has_missing_members: !cluster_status.missing.is_empty(),
         sought: OwnerQuery::default(),
     }
 }
@@ -87,54 +81,6 @@ pub(super) fn trace_owner(app: &App, id: &TraceId) -> Option<TraceOwner> {
         now: ownership.now,
         before: ownership.before,
     })
-}
-
-/// Problems that need an operator's attention.
-fn list_faults(cluster_status: &ClusterStatus) -> Vec<String> {
-    let conditions = [
-        (
-            cluster_status.superseded,
-            "Another process started with this node's name and took over its data ownership.",
-        ),
-        (
-            !cluster_status.admitted,
-            "The cluster has too few nodes for clustered components to run \
-             (--cluster.wait-for-size).",
-        ),
-        (
-            cluster_status.left_out > 0,
-            "The cluster exceeds the maximum number of members; some are assigned no work.",
-        ),
-    ];
-    let conditions = conditions.into_iter().filter(|(applies, _)| *applies);
-    let conditions = conditions.map(|(_, fault)| fault.to_owned());
-
-    let conflicts = cluster_status.conflicts.iter();
-    let conflicts = conflicts.map(|name| format!("Several live members are named {name}."));
-    let gossip = cluster_status.gossip_fault.iter();
-    let gossip =
-        gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
-
-    conditions
-        .chain(cluster_status.quorum_problem.clone())
-        .chain(conflicts)
-        .chain(gossip)
-        .chain(cluster_status.member_problems.clone())
-        .collect()
-}
-
-/// Conditions that are normal during a rollout, or if nodes differ on purpose.
-fn list_remarks(cluster_status: &ClusterStatus) -> Vec<String> {
-    let mut remarks = match cluster_status.configurations.len() {
-        0 | 1 => Vec::new(),
-        many => vec![format!(
-            "Members run {many} different configurations. This is expected during a rollout."
-        )],
-    };
-    if let Some(zones) = &cluster_status.zones {
-        remarks.extend(zones.summary.clone());
-    }
-    remarks
 }
 
 fn member_row(peer: PeerStatus) -> MemberRow {

@@ -8,20 +8,28 @@ use ui::{
 };
 
 use super::overview::add_reasons;
+use crate::cluster::ClusterStatus;
 
-/// Returns the overview of all `nodes`, as the member `own` shows it.
+/// Returns the overview of all `nodes`, given the `status` of the cluster after they were queried.
 pub(super) fn sum_nodes(
-    nodes: BTreeMap<String, OverviewPage>,
-    own: &str,
+    mut nodes: BTreeMap<String, OverviewPage>,
+    status: &ClusterStatus,
     selection: PageSelection,
 ) -> OverviewPage {
     let mut total = OverviewPage::default();
     let has_several = nodes.len() > 1;
+    let own = status.peers.iter().find(|peer| peer.is_self);
+    if has_several {
+        total.pipeline_problems =
+            take_node_problems(&mut nodes, |node| &mut node.pipeline_problems);
+        total.warnings = take_node_problems(&mut nodes, |node| &mut node.warnings);
+    }
     for (name, mut node) in nodes {
         if has_several {
             for problem in node
                 .pipeline_problems
                 .iter_mut()
+                .chain(&mut node.behind)
                 .chain(&mut node.parked)
                 .chain(&mut node.losses)
                 .chain(&mut node.refusals)
@@ -31,7 +39,7 @@ pub(super) fn sum_nodes(
                 problem.message = format!("{name}: {}", problem.message);
             }
         }
-        if name == own || total.members.is_none() {
+        if own.is_some_and(|own| own.name == name) || total.members.is_none() {
             total.members = node.members;
         }
         if node.dead_letters > 0 && has_several {
@@ -41,9 +49,16 @@ pub(super) fn sum_nodes(
     }
     group_outages(&mut total.pipeline_problems);
 
+    // Joining and leaving members may not respond. Missing and withdrawn ones are already listed.
+    let silent = selection.unreachable.iter().filter(|name| {
+        status
+            .peers
+            .iter()
+            .any(|peer| peer.name == **name && peer.state == "participant")
+    });
     total
         .pipeline_problems
-        .extend(selection.unreachable.iter().map(|name| HealthProblem {
+        .extend(silent.map(|name| HealthProblem {
             state: DisplayState::Bad,
             component: None,
             message: format!(
@@ -56,6 +71,31 @@ pub(super) fn sum_nodes(
         .sort_by_key(|problem| std::cmp::Reverse(problem.state));
     total.selection = selection;
     total
+}
+
+/// Removes the problems without a component from a section, and returns each once with the members
+/// that report it. All members report most problems of the cluster.
+fn take_node_problems(
+    nodes: &mut BTreeMap<String, OverviewPage>,
+    section: fn(&mut OverviewPage) -> &mut Vec<HealthProblem>,
+) -> Vec<HealthProblem> {
+    let mut distinct: Vec<(HealthProblem, Vec<&str>)> = Vec::new();
+    for (name, node) in nodes {
+        for problem in section(node).extract_if(.., |problem| problem.component.is_none()) {
+            match distinct
+                .iter_mut()
+                .find(|(known, _)| known.message == problem.message && known.state == problem.state)
+            {
+                Some((_, names)) => names.push(name),
+                None => distinct.push((problem, vec![name.as_str()])),
+            }
+        }
+    }
+    let problems = distinct.into_iter().map(|(problem, names)| HealthProblem {
+        message: format!("{}: {}", names.join(", "), problem.message),
+        ..problem
+    });
+    problems.collect()
 }
 
 /// Lists a failing destination once, however many members report it.
@@ -80,6 +120,7 @@ fn group_outages(problems: &mut Vec<HealthProblem>) {
 
 fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     total.pipeline_problems.extend(node.pipeline_problems);
+    total.behind.extend(node.behind);
     total.parked.extend(node.parked);
     total.targets_down.extend(node.targets_down);
     total.warnings.extend(node.warnings);
@@ -207,6 +248,7 @@ pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<Queu
         }
         sum.used = sum.used.into_iter().chain(queue.used).reduce(f64::max);
         sum.lasts = sum.lasts.into_iter().chain(queue.lasts).min();
+        sum.behind = sum.behind.take().or(queue.behind);
         sum.paused = sum.paused.take().or(queue.paused);
         let failures = sum.setback.take().into_iter().chain(queue.setback);
         sum.setback = failures.max_by_key(|failure| failure.again);
@@ -232,6 +274,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
+    use crate::cluster::PeerStatus;
 
     #[test]
     fn components_are_summed_and_show_their_worst_member() {
@@ -306,14 +349,29 @@ mod tests {
             ..OverviewPage::default()
         };
         let nodes = [
-            ("a".into(), node(&[10.0], 3)),
+            ("a".to_owned(), node(&[10.0], 3)),
             ("b".into(), node(&[1.0, 2.0], 4)),
         ];
         let selection = PageSelection {
             unreachable: vec!["c".into()],
             ..PageSelection::default()
         };
-        let total = sum_nodes(nodes.into(), "a", selection);
+        let sum = |state| {
+            let peers = vec![PeerStatus {
+                name: "c".into(),
+                state,
+                ..PeerStatus::default()
+            }];
+            let status = ClusterStatus {
+                peers,
+                ..ClusterStatus::default()
+            };
+            sum_nodes(nodes.clone().into(), &status, selection.clone())
+        };
+        for restarting in ["terminating", "viewer"] {
+            assert_eq!(sum(restarting).sentence().0, DisplayState::Good);
+        }
+        let total = sum("participant");
         assert_eq!(total.flows[0].received.0, [1.0, 12.0]);
         assert_eq!(
             (total.accounts[0].accepted, total.accounts[0].lost()),
@@ -334,7 +392,11 @@ mod tests {
             ..OverviewPage::default()
         };
         let nodes = [("a".into(), node.clone()), ("b".into(), node)];
-        let total = sum_nodes(nodes.into(), "a", PageSelection::default());
+        let total = sum_nodes(
+            nodes.into(),
+            &ClusterStatus::default(),
+            PageSelection::default(),
+        );
         let messages: Vec<_> = total.problems().map(|problem| &*problem.message).collect();
         assert_eq!(messages, ["failing on 2 nodes, including a: 503"]);
     }

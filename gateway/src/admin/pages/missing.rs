@@ -12,21 +12,26 @@ use serde::Deserialize;
 use support::files::Glob;
 use syntax::{FromValue, Object, Value};
 use ui::{
-    DiscoveredTarget, DisplayState, Labels, MissingDataPage, RecentData, RelabelExplanation,
-    RelabelStep, ScrapedTarget,
+    DiscoveredTarget, DisplayState, Labels, MissingDataPage, PageSelection, RecentData,
+    RelabelExplanation, RelabelStep, ScrapedTarget,
 };
 
-use super::{PageRequest, display_state, missing_data, trace, value::display_rules};
+use super::{
+    PageRequest, display_state, missing_data,
+    missing_merge::{NodeSearch, SHOWN_MAX, merge_searches},
+    trace,
+    value::display_rules,
+};
 use crate::{
-    admin::{peer_queries::trace_id, redact},
+    admin::{
+        peer_queries::{PeerQuery, query_selected, trace_id},
+        redact,
+    },
     app::App,
     discovery::Target,
     graph::{ComponentValues, StateKind, TargetState},
     relabel::{RelabelRules, RelabelScratch},
 };
-
-/// Maximum number of targets shown per section. A more specific query narrows the results.
-const SHOWN_MAX: usize = 20;
 
 /// Maximum number of targets collected per section. The last one shows that there are more.
 const COLLECTED_MAX: usize = SHOWN_MAX + 1;
@@ -41,78 +46,81 @@ pub(super) struct SearchQuery {
 }
 
 pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>) -> Response {
-    let query = missing_data::search_terms(&search.q);
+    let mut page = MissingDataPage::default();
+    if let Some(id) = trace_id(search.q.trim()) {
+        page.trace = Some(trace::find_trace(&request.app, &id).await);
+    } else if !missing_data::search_terms(&search.q).trim().is_empty() {
+        let query = PeerQuery::Missing(search.q.clone());
+        let mut selection = PageSelection::default();
+        page = merge_searches(query_selected(&request.app, &query, &mut selection).await);
+        page.unreachable = selection.unreachable;
+    }
+    page.query = search.q;
+    request.respond(page.render(&request.frame))
+}
+
+/// Searches this node's targets and recent data.
+pub(in crate::admin) async fn search_node(app: &App, text: &str) -> NodeSearch {
+    let query = missing_data::search_terms(text);
     let mut terms = SearchTerms::new(&query);
     let mut page = MissingDataPage {
-        query: search.q,
+        query: text.to_owned(),
         ..MissingDataPage::default()
     };
 
-    if let Some(id) = trace_id(page.query.trim()) {
-        page.trace = Some(trace::find_trace(&request.app, &id).await);
-    } else if !terms.texts.is_empty() {
-        let mut nodes = request.app.engine().values("targets").await;
-        nodes.extend(request.app.remote().values("targets").await);
-        page.looked = nodes.len();
-        terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
-        for node in &nodes {
-            let engine = request.app.graph_of(&node.id);
-            let patterns = engine.argument(&node.id, &["path_targets"]).await;
-            let has_states = add_states(
-                &mut page,
-                node,
-                node.argument.as_ref().or(patterns.as_ref()),
-                &terms,
-            );
-            match node.name.as_str() {
-                RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
-                _ if node.argument.is_some() && has_states => {}
-                _ if node.argument.is_some() => add_scraped_targets(&mut page, node, &terms),
-                _ => page.found.extend(discovered_targets(node, &terms)),
-            }
-
-            // Problems come first.
-            page.relabelled
-                .sort_by_key(|explanation| explanation.output.is_some());
-            page.relabelled.truncate(COLLECTED_MAX);
-            page.found.truncate(COLLECTED_MAX);
+    let mut nodes = app.engine().values("targets").await;
+    nodes.extend(app.remote().values("targets").await);
+    page.looked = nodes.len();
+    terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
+    for node in &nodes {
+        let engine = app.graph_of(&node.id);
+        let patterns = engine.argument(&node.id, &["path_targets"]).await;
+        let has_states = add_states(
+            &mut page,
+            node,
+            node.argument.as_ref().or(patterns.as_ref()),
+            &terms,
+        );
+        match node.name.as_str() {
+            RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
+            _ if node.argument.is_some() && has_states => {}
+            _ if node.argument.is_some() => add_scraped_targets(&mut page, node, &terms),
+            _ => page.found.extend(discovered_targets(node, &terms)),
         }
 
-        page.recent = missing_data::find_recent(&request.app, |label, name| {
-            terms.are_in([(label, name)].into_iter())
-        });
-        if page.recent.is_empty() {
-            page.recent = missing_data::recent_labels(&request.app, &query);
-        }
-
-        page.is_cut = [
-            page.found.len(),
-            page.relabelled.len(),
-            page.scraped.len(),
-            page.recent.len(),
-        ]
-        .iter()
-        .any(|count| *count > SHOWN_MAX);
-        page.found.truncate(SHOWN_MAX);
-        page.relabelled.truncate(SHOWN_MAX);
-        page.scraped.truncate(SHOWN_MAX);
-        page.recent.truncate(SHOWN_MAX);
-        attach_rule_text(&request.app, &mut page.relabelled).await;
-
-        let is_exact = |data: &RecentData| {
-            query
-                .split_whitespace()
-                .any(|term| term.rsplit('=').next() == Some(&data.label.1))
-        };
-        let has_targets =
-            !(page.found.is_empty() && page.relabelled.is_empty() && page.scraped.is_empty());
-        if !has_targets && !page.recent.iter().any(is_exact) {
-            page.relabelled = missing_data::explain_drops(&request.app, &query).await;
-            page.losses = missing_data::count_losses(&request.app);
-        }
+        // Problems come first.
+        page.relabelled
+            .sort_by_key(|explanation| explanation.output.is_some());
+        page.relabelled.truncate(COLLECTED_MAX);
+        page.found.truncate(COLLECTED_MAX);
     }
 
-    request.respond(page.render(&request.frame))
+    page.recent =
+        missing_data::find_recent(app, |label, name| terms.are_in([(label, name)].into_iter()));
+    if page.recent.is_empty() {
+        page.recent = missing_data::recent_labels(app, &query);
+    }
+
+    page.recent.truncate(COLLECTED_MAX);
+    attach_rule_text(app, &mut page.relabelled).await;
+
+    let is_exact = |data: &RecentData| {
+        query
+            .split_whitespace()
+            .any(|term| term.rsplit('=').next() == Some(&data.label.1))
+    };
+    let has_targets =
+        !(page.found.is_empty() && page.relabelled.is_empty() && page.scraped.is_empty());
+    let is_found = has_targets || page.recent.iter().any(is_exact);
+    if !is_found {
+        page.relabelled = missing_data::explain_drops(app, &query).await;
+        page.losses = Vec::from_iter(missing_data::count_losses(app));
+    }
+    NodeSearch {
+        page,
+        has_whole_match: terms.are_whole && is_found,
+        is_found,
+    }
 }
 
 /// Adds a target, and keeps only those with the worst states.

@@ -1,31 +1,20 @@
 //! The overview page, built from the ledger, the graph, the WAL and the cluster.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{extract::Query, response::Response};
 
-use ui::{
-    DestinationAccount, DiskCapacity, DisplayState, HealthProblem, OverviewPage, PageSelection,
-    SignalFlow, TimeSeries,
-};
+use ui::{DestinationAccount, DiskCapacity, OverviewPage, PageSelection, SignalFlow, TimeSeries};
 
-use super::{
-    PageRequest, StallReason, cluster_totals, component_id, display_state, parked::describe_parked,
-    states,
-};
+use super::{PageRequest, cluster_totals, component_id, states::display_problem};
 use crate::{
-    admin::{
-        peer_queries::{PeerQuery, query_selected},
-        redact,
-    },
-    app::App,
+    admin::peer_queries::{PeerQuery, query_selected},
+    app::{App, problems::NodeDiagnosis},
     batch::Signal,
     delivery::DeadLetters,
-    graph::{HealthState, NodeView},
-    ledger::{self, HistorySample, INTERVAL, Incident, ManualPause, SignalTotals},
+    graph::NodeView,
+    ledger::{self, HistorySample, INTERVAL, SignalTotals},
+    services::{NodeProblem, ProblemKind, ProblemSeverity},
 };
 
 /// The number of history rows used to estimate when the disk is full: ten minutes.
@@ -43,8 +32,8 @@ const FAILURE_RATE_ROWS: usize = 12;
 /// of an average that includes the time before the outage.
 const STALL_ROWS: usize = 4;
 
-/// The most losses, refusals and accounts with parked data that one node lists, of each.
-const INCIDENTS_MAX: usize = 20;
+/// The most warnings that one node shows.
+const WARNINGS_MAX: usize = 100;
 
 pub(super) async fn page(request: PageRequest, Query(selection): Query<PageSelection>) -> Response {
     let overview = cluster_overview(&request.app, selection).await;
@@ -57,50 +46,23 @@ pub(in crate::admin) async fn cluster_overview(
     mut selection: PageSelection,
 ) -> OverviewPage {
     let nodes = query_selected(app, &PeerQuery::Overview, &mut selection).await;
-    let status = app.services().cluster().status();
-    let own = status.and_then(|status| status.peers.into_iter().find(|peer| peer.is_self));
-    cluster_totals::sum_nodes(
-        nodes,
-        &own.map(|peer| peer.name).unwrap_or_default(),
-        selection,
-    )
+    let status = app.services().cluster().status().unwrap_or_default();
+    cluster_totals::sum_nodes(nodes, &status, selection)
 }
 
 /// Collects this node's data for the overview page, which the status API also returns.
 pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
-    let views = app.components().await;
-    let accounts = app.services().ledger().accounts();
+    let NodeDiagnosis {
+        problems,
+        views,
+        accounts,
+        has_undated_loss,
+    } = app.diagnose().await;
     let history = app.services().ledger().history();
     let cluster_status = app.services().cluster().status();
 
-    let forwarding: HashSet<&str> = views
-        .iter()
-        .filter(|view| view.forwards_data)
-        .map(|view| &*view.id)
-        .collect();
-    let incidents = app
-        .services()
-        .ledger()
-        .update_incidents(&accounts, |id| forwarding.contains(id));
-
-    OverviewPage {
-        losses: incidents
-            .losses
-            .iter()
-            .take(INCIDENTS_MAX)
-            .map(describe_loss)
-            .collect(),
-        has_undated_loss: incidents.has_undated_loss,
-        refusals: incidents
-            .refusals
-            .iter()
-            .take(INCIDENTS_MAX)
-            .map(|(refusal, _)| describe_refusal(refusal, &views))
-            .collect(),
-        pipeline_problems: pipeline_problems(app, &views, &accounts),
-        parked: parked_data(&accounts),
-        targets_down: views.iter().filter_map(states::targets_down).collect(),
-        warnings: states::warnings(&views, &accounts, &incidents.refusals),
+    let mut page = OverviewPage {
+        has_undated_loss,
         components: views.len(),
         members: cluster_status.map(|cluster_status| {
             let works = |peer: &&crate::cluster::PeerStatus| peer.state == "participant";
@@ -112,8 +74,6 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         }),
         flows: signal_flows(&history),
         interval: INTERVAL,
-        selection: PageSelection::default(),
-        dead_letter_nodes: Vec::new(),
         accounts: destination_accounts(&views, &accounts),
         room: disk_capacity(app, &history, &accounts),
         dead_letters: DeadLetters::new(app.services().wal().clone())
@@ -121,183 +81,29 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
             .iter()
             .map(|(_, items)| items)
             .sum(),
-    }
-}
-
-fn describe_loss((loss, items): &(Incident, u64)) -> HealthProblem {
-    let noun = if *items == 1 { "item" } else { "items" };
-    HealthProblem {
-        state: DisplayState::Bad,
-        component: Some(component_id(&loss.component).to_owned()),
-        message: format!(
-            "dropped {items} {noun} of {} (reason {})",
-            loss.signal, loss.reason
-        ),
-        since: None,
-    }
-}
-
-/// It has no count, because a request that is refused unread has an unknown number of items.
-fn describe_refusal(refusal: &Incident, views: &[NodeView]) -> HealthProblem {
-    let error = states::refusal_message(views, refusal)
-        .map(|message| format!("; last error: {message}"))
-        .unwrap_or_default();
-    let sender = match refusal.tenant.as_str() {
-        "" => String::new(),
-        tenant => format!(" from tenant {tenant}"),
+        ..OverviewPage::default()
     };
-    HealthProblem {
-        state: DisplayState::Waiting,
-        component: Some(component_id(&refusal.component).to_owned()),
-        message: format!(
-            "refused {}{sender} (reason {}){error}",
-            refusal.signal, refusal.reason
-        ),
-        since: None,
+    for problem in problems {
+        add_problem(&mut page, problem);
     }
+    page.warnings.truncate(WARNINGS_MAX);
+    page
 }
 
-/// Returns the current problems, worst first.
-fn pipeline_problems(
-    app: &App,
-    views: &[NodeView],
-    accounts: &[ledger::LedgerAccount],
-) -> Vec<HealthProblem> {
-    let node_problem = |message: String| HealthProblem {
-        state: DisplayState::Bad,
-        component: None,
-        message: redact::text(&message).into_owned(),
-        since: None,
+/// Adds a problem to the section of the page that shows its kind.
+fn add_problem(page: &mut OverviewPage, problem: NodeProblem) {
+    let section = match problem.id.kind {
+        _ if problem.severity == ProblemSeverity::Warning => &mut page.warnings,
+        ProblemKind::DataLoss => &mut page.losses,
+        ProblemKind::Refusing => &mut page.refusals,
+        ProblemKind::QueueBehind => &mut page.behind,
+        ProblemKind::Parked => &mut page.parked,
+        ProblemKind::TargetDown => &mut page.targets_down,
+        // The page shows their sum over all members.
+        ProblemKind::DeadLetters => return,
+        _ => &mut page.pipeline_problems,
     };
-    let load = app.load_fault();
-    let load = load.map(|fault| {
-        format!("failed to load the configuration; the previous one is still running: {fault}")
-    });
-    let gossip = app.services().cluster().gossip_fault();
-    let gossip =
-        gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
-    let mut pipeline_problems: Vec<HealthProblem> = load
-        .into_iter()
-        .chain(gossip)
-        .chain(app.log_problems())
-        .map(node_problem)
-        .collect();
-
-    let unhealthy = views
-        .iter()
-        .filter(|view| view.health.state != HealthState::Healthy);
-    pipeline_problems.extend(unhealthy.map(|view| HealthProblem {
-        state: display_state(view.health.state),
-        component: Some(view.id.to_string()),
-        message: redact::text(&view.health.message).into_owned(),
-        since: Some(view.since),
-    }));
-
-    // A destination has one queue per signal and tenant, and they usually fail for the same reason.
-    let mut failures: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
-    for account in accounts {
-        if let Some(backlog) = &account.backlog
-            && let Some(failure) = &backlog.last_failure
-            && backlog.pause.is_none()
-        {
-            let known = failures.entry(&account.component).or_insert((failure, 0));
-            known.1 += backlog.items;
-            if failure.since < known.0.since {
-                known.0 = failure;
-            }
-        }
-    }
-
-    for (component, (failure, items)) in failures {
-        let id = component_id(component);
-        let is_named = pipeline_problems
-            .iter()
-            .any(|problem| problem.component.as_deref() == Some(id));
-        if !is_named {
-            let cause = redact::text(&failure.message);
-            pipeline_problems.push(HealthProblem {
-                state: DisplayState::Waiting,
-                component: Some(id.to_owned()),
-                message: format!("{cause} ({items} items queued)"),
-                since: failure.since,
-            });
-        }
-    }
-
-    pipeline_problems.extend(queues_without_consumer(accounts));
-    pipeline_problems.extend(paused_destinations(app, accounts));
-    pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
-    pipeline_problems
-}
-
-/// Returns the accounts with the most parked items.
-fn parked_data(accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
-    let mut all: Vec<_> = accounts
-        .iter()
-        .filter_map(|account| Some((account, account.backlog.as_ref()?.parked.as_ref()?)))
-        .collect();
-    all.sort_by_key(|(_, parked)| std::cmp::Reverse(parked.items));
-    all.into_iter()
-        .take(INCIDENTS_MAX)
-        .map(|(account, parked)| HealthProblem {
-            state: DisplayState::Waiting,
-            component: Some(component_id(&account.component).to_owned()),
-            message: describe_parked(account, parked),
-            since: parked.failure.as_ref().and_then(|failure| failure.since),
-        })
-        .collect()
-}
-
-/// Returns the destinations with queued data that no component reads.
-fn queues_without_consumer(accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
-    let mut stranded: BTreeMap<&str, u64> = BTreeMap::new();
-    for account in accounts {
-        if let Some(backlog) = account
-            .backlog
-            .as_ref()
-            .filter(|backlog| backlog.has_no_consumer)
-        {
-            *stranded.entry(&account.component).or_default() += backlog.items;
-        }
-    }
-    let problem = |(destination, items): (&str, u64)| HealthProblem {
-        state: DisplayState::Bad,
-        component: None,
-        message: format!(
-            "the queue of {destination} has no consumer ({items} items queued); add it to the \
-             configuration again, or use `corten queue move` or `corten queue drop`"
-        ),
-        since: None,
-    };
-    stranded.into_iter().map(problem).collect()
-}
-
-/// Returns the destinations that an operator has paused, including those without queued data.
-fn paused_destinations(app: &App, accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
-    let problem = |pause: ManualPause| {
-        let backlogs = accounts
-            .iter()
-            .filter_map(|account| account.backlog.as_ref());
-        let backlog = backlogs.filter(|backlog| backlog.pause.as_ref() == Some(&pause));
-        let items: u64 = backlog.map(|backlog| backlog.items).sum();
-        let StallReason {
-            state,
-            message,
-            since,
-        } = StallReason::paused(&pause);
-        HealthProblem {
-            state,
-            component: Some(component_id(&pause.name).to_owned()),
-            message: format!("{message} ({items} items queued)"),
-            since,
-        }
-    };
-    app.services()
-        .ledger()
-        .paused_queues()
-        .all()
-        .map(problem)
-        .collect()
+    section.push(display_problem(problem));
 }
 
 /// Returns the accounts of destinations, summed over all tenants.

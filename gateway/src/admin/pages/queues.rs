@@ -22,7 +22,10 @@ use crate::{
         peer_queries::{PeerQuery, query_selected},
         redact,
     },
-    app::App,
+    app::{
+        App,
+        problems::{describe_lag, describe_parked},
+    },
     delivery::{DeadLetterSelection, DeadLetterStats, DeadLetters},
     ledger::{self, QueueBacklog},
 };
@@ -119,6 +122,9 @@ pub(in crate::admin) async fn cluster_queues(
             for failure in queues.iter_mut().filter_map(|queue| queue.setback.as_mut()) {
                 failure.message = format!("{name}: {}", failure.message);
             }
+            for behind in queues.iter_mut().filter_map(|queue| queue.behind.as_mut()) {
+                *behind = format!("{name}: {behind}");
+            }
             for parked in queues.iter_mut().filter_map(|queue| queue.parked.as_mut()) {
                 parked.message = format!("{name}: {}", parked.message);
             }
@@ -142,8 +148,10 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
     let parked = account.backlog.as_ref()?.parked.as_ref();
     let parked = parked.map(|parked| ParkedSummary {
         items: parked.items,
-        message: super::parked::describe_parked(&account, parked),
+        message: describe_parked(&account, parked),
     });
+    let lag = account.backlog.as_ref()?.lag.as_ref();
+    let behind = lag.map(|lag| describe_lag(&account, lag));
     let QueueBacklog {
         items,
         bytes,
@@ -176,6 +184,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         paused: pause.map(|pause| (pause.name, pause.since)),
         can_be_paused: false,
         setback: failure,
+        behind,
         has_no_consumer,
         parked,
     })

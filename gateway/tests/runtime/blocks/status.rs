@@ -357,3 +357,88 @@ async fn source_is_unhealthy_only_while_nothing_works() {
     let (_, metrics) = gateway.get("/metrics").await.unwrap();
     assert!(metrics.contains("corten_component_partly_failing 2\n"));
 }
+
+#[tokio::test]
+async fn configuration_without_components_is_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = start(directory.path(), "logging { }").await;
+    expect_status(
+        &gateway,
+        0,
+        &["warning: this node: the configuration has no components"],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn stages_without_a_source_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.log");
+    fs::write(&path, "{\"level\":\"info\"}\n").unwrap();
+    let configuration = format!(
+        r#"loki.source.file "a" {{
+            targets    = [{{__path__ = {path:?}}}]
+            forward_to = [loki.process.a.receiver]
+        }}
+        loki.process "a" {{
+            stage.json {{ expressions = {{level = "", optional = ""}} }}
+            stage.labels {{ values = {{level = "", optional = "", app = "ap"}} }}
+            stage.regex {{
+                source     = "mesage"
+                expression = "(?P<word>.+)"
+            }}
+            stage.tenant {{ label = "team" }}
+            stage.output {{ source = "level" }}
+            forward_to = [loki.echo.a.receiver]
+        }}
+        loki.echo "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    let causes = [
+        "with 3 warnings",
+        "extracted \"ap\"",
+        "extracted \"mesage\"",
+        "no label \"team\"",
+    ];
+    expect_status(&gateway, 0, &causes).await;
+}
+
+#[tokio::test]
+async fn failing_exporter_names_its_unset_variables_and_the_destination_that_it_will_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let (front, back, closed) = (free_address(), free_address(), free_address());
+    let configuration = format!(
+        r#"otelcol.receiver.otlp "in" {{
+            http {{ endpoint = "{front}" }}
+            output {{ logs = [otelcol.exporter.otlphttp.main.input, mirror.required.input, mirror.optional.input] }}
+        }}
+        otelcol.exporter.otlphttp "main" {{
+            client {{ endpoint = "http://{back}" }}
+        }}
+        declare "mirror" {{
+            argument "on_full" {{ }}
+            otelcol.exporter.otlphttp "a" {{
+                client {{ endpoint = "http://{closed}" }}
+                sending_queue {{ on_full = argument.on_full.value }}
+            }}
+            export "input" {{ value = otelcol.exporter.otlphttp.a.input }}
+        }}
+        mirror "required" {{ on_full = "refuse" + sys.env("CORTEN_TEST_UNSET") }}
+        mirror "optional" {{ on_full = "drop_newest" }}
+        {}"#,
+        sink(&back)
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    assert_eq!(post(&front, "/v1/logs", LOG_RECORD).await, 200);
+    let texts = [
+        "2 destinations are failing",
+        "the environment variable CORTEN_TEST_UNSET is not set",
+        "warning: mirror.required/otelcol.exporter.otlphttp.a: otelcol.exporter.otlphttp.main will stop",
+        "on_full = \"drop_oldest\"",
+    ];
+    expect_status(&gateway, 0, &texts).await;
+    let (_, status) = gateway.get("/api/v0/status").await.unwrap();
+    for text in ["will stop", "is not set"] {
+        assert_eq!(status.matches(text).count(), 1, "{status}");
+    }
+}

@@ -137,6 +137,11 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
         components("/api/v0/status?cluster=true").await == expected
     })
     .await;
+    until("every member is searched", async || {
+        let page = nodes[2].get("/missing?q=shop").await;
+        page.contains("searched") && !page.contains("did not respond")
+    })
+    .await;
     let page = nodes[2].get("/clustering?q=team-a").await;
     assert!(page.contains("id=\"holders\""), "{page}");
 }

@@ -145,6 +145,7 @@ async fn survivor_refuses_only_metrics_until_the_others_are_forgotten() {
     }
 
     command(survivor, &["cluster", "status"]).await.unwrap_err();
+    assert!(survivor.get("/api/v0/status").await.contains("no quorum"));
     command(survivor, &["cluster", "forget"]).await.unwrap();
     command(survivor, &["cluster", "status"]).await.unwrap();
     assert_eq!(

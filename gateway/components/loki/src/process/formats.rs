@@ -42,7 +42,7 @@ impl LineStage for DecolorizeStage {
 pub struct SplitJsonStage {
     /// Name of the extracted value that contains the array. Defaults to the line.
     #[attr]
-    source: Option<String>,
+    pub(super) source: Option<String>,
 }
 
 impl SplitJsonStage {

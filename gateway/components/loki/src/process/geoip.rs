@@ -36,7 +36,7 @@ pub struct GeoIpStage {
     db_type: Option<DatabaseType>,
     /// Name of the extracted value that contains the IP address.
     #[attr]
-    source: String,
+    pub(super) source: String,
 }
 
 /// The type of a database.

@@ -33,7 +33,7 @@ pub struct JsonStage {
     regex: String,
     /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
-    source: Option<String>,
+    pub(super) source: Option<String>,
 }
 
 pub(super) struct JsonExtractor {

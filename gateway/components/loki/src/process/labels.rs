@@ -11,12 +11,12 @@ use support::ArgumentError;
 pub struct LabelsStage {
     /// Where to read values from: `extracted` or `structured_metadata`.
     #[attr(default = SourceType::Extracted)]
-    source_type: SourceType,
+    pub(super) source_type: SourceType,
     /// Maps label names to the names of source values. An empty or null source defaults to the
     /// label name. Characters that Loki does not allow in label names, such as the dot in
     /// `service.name`, are sent as `_`.
     #[attr]
-    values: BTreeMap<String, Option<String>>,
+    pub(super) values: BTreeMap<String, Option<String>>,
 }
 
 /// Where label values are read from.
@@ -63,10 +63,10 @@ pub struct LabelKeepStage {
 pub struct TenantStage {
     /// Label that contains the tenant ID.
     #[attr(default)]
-    label: String,
+    pub(super) label: String,
     /// Name of the extracted value that contains the tenant ID.
     #[attr(default)]
-    source: String,
+    pub(super) source: String,
     /// Fixed tenant ID.
     #[attr(default)]
     value: String,

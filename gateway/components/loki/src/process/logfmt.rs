@@ -26,7 +26,7 @@ pub struct LogfmtStage {
     regex: String,
     /// Name of the extracted value to parse. Defaults to the line.
     #[attr(default)]
-    source: String,
+    pub(super) source: String,
 }
 
 pub(super) struct LogfmtExtractor {

@@ -24,7 +24,7 @@ pub struct StructuredMetadataStage {
     /// Maps metadata keys to the names of extracted values or labels. An empty or null name
     /// defaults to the key.
     #[attr(default)]
-    values: BTreeMap<String, Option<String>>,
+    pub(super) values: BTreeMap<String, Option<String>>,
 }
 
 /// Removes structured metadata.

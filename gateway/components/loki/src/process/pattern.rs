@@ -18,7 +18,7 @@ pub struct PatternStage {
     pattern: String,
     /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
-    source: Option<String>,
+    pub(super) source: Option<String>,
 }
 
 pub(super) struct PatternExtractor {

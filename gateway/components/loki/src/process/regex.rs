@@ -22,7 +22,7 @@ pub struct RegexStage {
     labels_from_groups: bool,
     /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
-    source: Option<String>,
+    pub(super) source: Option<String>,
 }
 
 pub(super) struct RegexExtractor {

@@ -88,7 +88,7 @@ pub struct ReplaceStage {
     replace: String,
     /// Name of the extracted value to modify. Defaults to the line.
     #[attr(default)]
-    source: String,
+    pub(super) source: String,
 }
 
 /// `stage.replace`, compiled.

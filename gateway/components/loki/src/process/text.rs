@@ -24,7 +24,7 @@ use super::{
 pub struct OutputStage {
     /// Name of the extracted value to use as the line.
     #[attr]
-    source: String,
+    pub(super) source: String,
 }
 
 impl OutputStage {
@@ -263,7 +263,7 @@ pub struct LuhnStage {
     /// Name of the extracted value to read. Defaults to the line. As in Alloy, the result always
     /// replaces the line.
     #[attr]
-    source: Option<String>,
+    pub(super) source: Option<String>,
 }
 
 pub(super) struct LuhnRedactor {

@@ -20,7 +20,7 @@ pub struct EventLogMessageStage {
     overwrite_existing: bool,
     /// Name of the extracted value that contains the message.
     #[attr(default = "message")]
-    source: String,
+    pub(super) source: String,
 }
 
 /// Extracts values from the sections of a Windows event message.
@@ -36,7 +36,7 @@ pub struct WindowsEventStage {
     overwrite_existing: bool,
     /// Name of the extracted value that contains the message.
     #[attr(default = "message")]
-    source: String,
+    pub(super) source: String,
 }
 
 /// Returns the extracted value name for a key, or `None` to skip it.

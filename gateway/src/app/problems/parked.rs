@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 
 use crate::{
-    admin::redact,
     ledger::{LedgerAccount, ParkedData},
+    telemetry::redact,
 };
 
 /// Names an account's parked data, its origin, its error and the command that deletes it.
-pub(super) fn describe_parked(account: &LedgerAccount, parked: &ParkedData) -> String {
+pub fn describe_parked(account: &LedgerAccount, parked: &ParkedData) -> String {
     let LedgerAccount {
         component,
         signal,
