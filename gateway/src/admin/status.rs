@@ -72,6 +72,7 @@ fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
         "paused": queue.paused.is_some(),
         "setback": failure,
         "behind": queue.behind.is_some(),
+        "waitingFor": queue.waiting_for,
         "noConsumer": queue.has_no_consumer,
         "parkedItems": queue.parked.as_ref().map_or(0, |parked| parked.items),
     })

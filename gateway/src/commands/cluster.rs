@@ -64,6 +64,7 @@ fn print_status(options: &StatusOptions) -> ExitCode {
         AdminClient::new(&options.node)?
             .get("/api/v0/cluster")
             .await
+            .and_then(with_problems)
     }) {
         Ok(response) => response,
         Err(reason) => return fail(reason),

@@ -221,6 +221,9 @@ fn queues_table(status: &Value, columns: usize) -> String {
             "behind".to_owned()
         } else if failure.is_object() {
             format!("retrying in {} s", json_number(&failure["retryInSeconds"]))
+        } else if queue["waitingFor"][0].is_string() {
+            let members = Vec::from_iter(json_array(&queue["waitingFor"]).map(json_string));
+            format!("waiting for {}", members.join(", "))
         } else if let parked @ 1.. = json_number(&queue["parkedItems"]) {
             format!("{} parked", units::short(parked as f64))
         } else {

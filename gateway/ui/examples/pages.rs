@@ -582,6 +582,7 @@ fn cluster_page(frame: &PageContext) -> ClusterPage {
             message: "unreachable members: gateway-4 (its last known backlog is 48 MiB)".into(),
             since: None,
         }],
+        zone_summary: None,
         has_missing_members: true,
         sought: OwnerQuery {
             query: TRACE.into(),

@@ -19,6 +19,8 @@ pub struct ClusterPage {
     pub problems: Vec<HealthProblem>,
     /// Whether any members became unreachable without leaving.
     pub has_missing_members: bool,
+    /// How many targets are scraped within their zone, if members have zones.
+    pub zone_summary: Option<String>,
     /// The owner lookup.
     pub sought: OwnerQuery,
 }
@@ -88,6 +90,7 @@ impl ClusterPage {
         let more = html! {
             p { @if !self.has_missing_members { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
+            @if let Some(summary) = &self.zone_summary { p { (summary) } }
         };
 
         html! {

@@ -64,6 +64,9 @@ pub struct QueueRow {
     /// The rates and the last error, if it holds old data and is not catching up.
     #[serde(default)]
     pub behind: Option<String>,
+    /// The cluster members whose older samples some of the data waits for, sorted.
+    #[serde(default)]
+    pub waiting_for: Vec<String>,
     /// The part of the queued data that is parked, if any.
     #[serde(default)]
     pub parked: Option<ParkedSummary>,
@@ -293,6 +296,7 @@ impl QueueRow {
                         },
                         (None, _) if self.has_no_consumer => { (DisplayState::Bad.mark()) " no consumer: the destination is not in the configuration" },
                         (None, _) if self.behind.is_some() => { (DisplayState::Waiting.mark()) " " (self.behind.as_deref().unwrap_or_default()) },
+                        (None, None) if !self.waiting_for.is_empty() => { (DisplayState::Good.mark()) " waiting for " (self.waiting_for.join(", ")) },
                         (None, None) => { (DisplayState::Good.mark()) " delivering" },
                         (None, Some(setback)) => {
                             (DisplayState::Waiting.mark()) " " (setback.message)

@@ -84,7 +84,7 @@ pub struct ClusterStatus {
     /// By how many seconds the clocks of members are ahead of this node's, if they differ.
     pub clock_skew_seconds: BTreeMap<String, i64>,
     /// The availability zones, if any member has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub zones: Option<ZoneStatus>,
     /// The live members.
     #[serde(skip_deserializing)]

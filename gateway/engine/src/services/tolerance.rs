@@ -8,6 +8,9 @@ use crate::{
     ledger::{LedgerAccount, forecast},
 };
 
+/// Data that outlives its retry limit by more than the longest default backoff is accumulating.
+const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(300);
+
 /// The limit that an outage would reach first.
 #[derive(Clone, Debug)]
 pub struct OutageTolerance {
@@ -95,6 +98,7 @@ pub fn seconds_until_backpressure(
 
     let sizes = [limits.queue.bytes, limits.queue.records, limits.queue.items];
     let (mut own, mut all) = (QueueGrowth::default(), QueueGrowth::default());
+    let mut age = Duration::ZERO;
     let mut until_limit = f64::INFINITY;
     for account in failing {
         let (Some(backlog), Some(mut growth)) =
@@ -110,15 +114,12 @@ pub fn seconds_until_backpressure(
         if account.component == destination {
             own.add(&growth);
             until_limit = until_limit.min(growth.seconds_until(sizes));
-            if let Some(age_max) = limits.queue.age {
-                let age = backlog.oldest.and_then(|oldest| oldest.elapsed().ok());
-                until_limit = until_limit.min(
-                    age_max
-                        .saturating_sub(age.unwrap_or_default())
-                        .as_secs_f64(),
-                );
-            }
+            let oldest = backlog.oldest.and_then(|oldest| oldest.elapsed().ok());
+            age = age.max(oldest.unwrap_or_default());
         }
+    }
+    if let Some(age_max) = limits.queue.age {
+        until_limit = until_limit.min(age_max.saturating_sub(age).as_secs_f64());
     }
 
     // A sixteenth of a share is reserved for new tenants.
@@ -134,7 +135,12 @@ pub fn seconds_until_backpressure(
 
     let has_limit = limits.queue.age.is_some() || sizes.iter().any(Option::is_some);
     let drops_first = shared.drops_at_queue_limit && has_limit && until_limit <= until_share;
-    (!drops_first).then_some(until_limit.min(until_share))
+    let seconds = until_limit.min(until_share);
+    // A retry limit drops only the requests that were sent, which may not keep up with the input.
+    let expires_first = limits.retry_time.is_some_and(|limit| {
+        limit.as_secs_f64() < seconds && age.saturating_sub(limit) < EXPIRY_DELAY_MAX
+    });
+    (!drops_first && !expires_first).then_some(seconds)
 }
 
 /// The bytes that one of `n` destinations can hold: `(n + 1) / 2n` of the WAL.

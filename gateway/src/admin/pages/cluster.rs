@@ -37,6 +37,7 @@ fn cluster_page(app: &App, cluster_status: ClusterStatus) -> ClusterPage {
             .collect(),
         name: cluster_status.cluster,
         members: cluster_status.peers.into_iter().map(member_row).collect(),
+        zone_summary: cluster_status.zones.and_then(|zones| zones.summary),
         has_missing_members: !cluster_status.missing.is_empty(),
         sought: OwnerQuery::default(),
     }

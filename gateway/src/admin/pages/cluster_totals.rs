@@ -249,6 +249,9 @@ pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<Queu
         sum.used = sum.used.into_iter().chain(queue.used).reduce(f64::max);
         sum.lasts = sum.lasts.into_iter().chain(queue.lasts).min();
         sum.behind = sum.behind.take().or(queue.behind);
+        sum.waiting_for.extend(queue.waiting_for);
+        sum.waiting_for.sort_unstable();
+        sum.waiting_for.dedup();
         sum.paused = sum.paused.take().or(queue.paused);
         let failures = sum.setback.take().into_iter().chain(queue.setback);
         sum.setback = failures.max_by_key(|failure| failure.again);

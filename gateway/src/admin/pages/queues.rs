@@ -162,6 +162,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         pause,
         last_failure: failure,
         has_no_consumer,
+        waiting_for,
         ..
     } = account.backlog?;
     let failure = failure.map(|failure| RetryableFailure {
@@ -185,6 +186,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         can_be_paused: false,
         setback: failure,
         behind,
+        waiting_for,
         has_no_consumer,
         parked,
     })

@@ -68,12 +68,7 @@ pub fn list_cluster_problems(status: &ClusterStatus, is_starting: bool) -> Vec<N
         );
     }
     for message in &status.member_problems {
-        // The cause follows the colon, and can change while the problem lasts.
-        add(
-            Unhealthy,
-            message.split(": ").next().unwrap_or_default(),
-            message,
-        );
+        add(Unhealthy, without_details(message), message);
     }
     if !status.configurations.is_empty() {
         let hashes = status.configurations.join(", ");
@@ -85,9 +80,17 @@ pub fn list_cluster_problems(status: &ClusterStatus, is_starting: bool) -> Vec<N
             ),
         );
     }
+    for message in status.zones.iter().flat_map(|zones| &zones.warnings) {
+        add(Warning, without_details(message), message);
+    }
 
     problems.sort_by_key(|problem| Reverse(problem.severity));
     problems
+}
+
+/// The part of a message before its cause or counts, which can change while the problem lasts.
+fn without_details(message: &str) -> &str {
+    message.split([':', '(']).next().unwrap_or_default()
 }
 
 /// A member may have accepted more data since its last report.

@@ -126,8 +126,14 @@ pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
     if let Some((_, endpoint)) = account.component.split_once('#') {
         data = format!("{data} for endpoint {endpoint}");
     }
+    let awaited = account
+        .backlog
+        .as_ref()
+        .map(|backlog| backlog.waiting_for.join(", "))
+        .unwrap_or_default();
     let cause = match &lag.last_error {
         Some(error) => format!("last error: {}", redact::text(error)),
+        None if !awaited.is_empty() => format!("waiting for older samples on {awaited}"),
         None => "no request has failed recently".to_owned(),
     };
     format!(

@@ -406,7 +406,7 @@ async fn stages_without_a_source_are_named() {
 #[tokio::test]
 async fn failing_exporter_names_its_unset_variables_and_the_destination_that_it_will_stop() {
     let directory = tempfile::tempdir().unwrap();
-    let (front, back, closed) = (free_address(), free_address(), free_address());
+    let [front, back, closed] = [(); 3].map(|()| free_address().to_string());
     let configuration = format!(
         r#"otelcol.receiver.otlp "in" {{
             http {{ endpoint = "{front}" }}
