@@ -1,5 +1,6 @@
 //! Configuration blocks, imports, and the `fleet.*` and `remote.*` components.
 
+mod cache_file;
 pub mod fleet;
 pub mod http;
 pub mod import;

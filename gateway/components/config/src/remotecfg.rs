@@ -204,12 +204,11 @@ impl Component {
             poll_frequency: *poll_frequency,
         };
 
-        // The version is excluded so that the cached configuration survives upgrades.
-        let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
         let host = ProcessHost {
             services: services.clone(),
             graph: remote_graph,
-            cache: ConfigCache::new(storage, &properties),
+            // The version is excluded so that the cached configuration survives upgrades.
+            cache: ConfigCache::new(storage, url, &identity.id, &self.arguments.attributes),
             metrics: RemoteConfigMetrics::new(services.metrics()),
         };
         let api = RemoteConfigClient::new(self.client.clone(), url);

@@ -103,6 +103,9 @@ pub trait Component: Sized + Send + Sync + 'static {
     /// Applies process-wide settings. A successful load calls this before it starts any component.
     fn install(&self) {}
 
+    /// Called on an import once the graph runs a module that it has published.
+    fn module_applied(&self, _module: super::ModuleContent) {}
+
     /// Runs until `stop` is cancelled, then releases its resources. Side effects start here.
     ///
     /// # Errors

@@ -307,6 +307,8 @@ pub(super) trait ComponentInstance: Send + Sync {
 
     fn install(&self) {}
 
+    fn module_applied(&self, _exports: &Value) {}
+
     fn listen_addresses(&self) -> Vec<ListenAddress> {
         Vec::new()
     }
@@ -354,6 +356,12 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn install(&self) {
         self.0.install();
+    }
+
+    fn module_applied(&self, exports: &Value) {
+        if let Some(module) = import::ModuleContent::from_exports(exports) {
+            self.0.module_applied(module);
+        }
     }
 
     fn listen_addresses(&self) -> Vec<ListenAddress> {

@@ -393,7 +393,10 @@ async fn corrupt_cache_does_not_prevent_startup() {
     let gateway = Gateway::start(&text).await;
     server.wait_for_status(ConfigStatus::Applied).await;
     let cached = std::fs::read_dir(gateway.directory().join("remotecfg")).unwrap();
-    let cached: Vec<_> = cached.map(|entry| entry.unwrap().path()).collect();
+    let cached: Vec<_> = cached
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_none())
+        .collect();
     assert_eq!(cached.len(), 1, "{cached:?}");
     std::fs::write(&cached[0], b"otelcol.\xff{").unwrap();
     server.task.abort();

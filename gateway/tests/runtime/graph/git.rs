@@ -14,7 +14,7 @@ use crate::graph::{
 const FILE: &str = "modules/lib.alloy";
 
 /// An engine that stores fetched files in this directory.
-fn engine_with_storage(directory: &Path) -> Arc<Engine> {
+pub(crate) fn engine_with_storage(directory: &Path) -> Arc<Engine> {
     let services = services();
     services.set_storage(directory.join("data"));
     let engine = Engine::new(TABLE, Stability::GenerallyAvailable, services);

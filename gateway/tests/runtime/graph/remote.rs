@@ -1,6 +1,7 @@
 //! Imports over HTTP.
 
 use std::{
+    os::unix::fs::PermissionsExt,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 use test_support::eventually;
 
 use crate::graph::{
+    git::engine_with_storage,
     parts::*,
     server::{ReceivedRequest, serve},
 };
@@ -90,6 +92,47 @@ async fn http_module_is_polled() {
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert!(requests.load(Ordering::Relaxed) >= 4);
     engine.stop().await;
+}
+
+#[tokio::test]
+async fn last_applied_http_module_loads_without_its_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let content = Arc::new(Mutex::new((200, module("one"))));
+    let given = content.clone();
+    let address = serve(move |_| {
+        let (status, text) = given.lock().clone();
+        (status, Vec::new(), text.into_bytes())
+    });
+    let text = format!(
+        "import.http \"lib\" {{
+            url            = \"http://{address}/v1\"
+            poll_frequency = \"2s\"
+            poll_timeout   = \"1999ms\"
+        }}
+        lib.pipe \"cached\" {{ }}"
+    );
+    let id = "lib.pipe.cached/test.sink.s";
+    let engine = engine_with_storage(directory.path());
+    load(&engine, &text).await;
+    let _propagation = ExportPropagation::start(&engine);
+    *content.lock() = (200, module("two"));
+    eventually(async || seen(id).running == 2).await;
+    *content.lock() = (200, "declare \"renamed\" { }".to_owned());
+    becomes(&engine, "import.http.lib", HealthState::Unhealthy, "").await;
+    engine.stop().await;
+
+    for status in [503, 200] {
+        *content.lock() = (status, "<html>".to_owned());
+        let engine = engine_with_storage(directory.path());
+        refused(&engine, &text.replace("/v1", "/v2")).await;
+        let runs = seen(id).running;
+        load(&engine, &text).await;
+        eventually(async || seen(id).running > runs).await;
+        assert_eq!(seen(id).notes.last().unwrap(), "two");
+        engine.stop().await;
+    }
+    let cache = std::fs::metadata(directory.path().join("data/import.http")).unwrap();
+    assert_eq!(cache.permissions().mode() & 0o077, 0);
 }
 
 #[tokio::test]

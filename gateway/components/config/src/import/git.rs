@@ -34,6 +34,7 @@ use self::{
     url::{GitCredentials, RepositoryUrl},
 };
 use super::ModuleSlot;
+use crate::cache_file::create_private_directory;
 
 /// Subdirectory of the storage path that holds the repositories.
 const FOLDER: &str = "import.git";
@@ -260,6 +261,10 @@ impl Component {
         // Dropping this future cancels the pull.
         let _guard = stop.clone().drop_guard();
         let pulled = tokio::task::spawn_blocking(move || {
+            if let Some(directory) = repository.folder.parent() {
+                create_private_directory(directory)
+                    .map_err(|error| checkout::write_error(directory, &error))?;
+            }
             repository.pull(&stop)?;
             arguments.module(&repository)
         });

@@ -1,5 +1,8 @@
 //! Imports a module from an HTTP server and polls it for changes.
 //!
+//! The last module that loaded is cached under the storage path, readable only by its owner. It is
+//! used if the first request fails or returns a syntax error.
+//!
 //! ```alloy
 //! import.http "library" {
 //!     url = "https://config.example/library.alloy"
@@ -9,11 +12,17 @@
 use std::sync::Arc;
 
 use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
+use parking_lot::Mutex;
 use support::blocks::{http_client::HttpClient, polled_url::PolledUrl};
 use syntax::SourceFile;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::ModuleSlot;
+use crate::cache_file::CacheFile;
+
+/// Subdirectory of the storage path that holds the cached modules.
+const CACHE_DIRECTORY: &str = "import.http";
 
 /// Maximum response size: the parser's limit plus room for surrounding whitespace.
 const RESPONSE_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
@@ -31,6 +40,11 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     held: ModuleSlot,
+    cache: Option<CacheFile>,
+    /// The module that the graph runs. An update that it rejects must not replace the cache.
+    applied: watch::Sender<ModuleContent>,
+    /// Why the cached module is in use, if it is.
+    stale: Mutex<Option<String>>,
 }
 
 impl graph::Component for Component {
@@ -38,10 +52,18 @@ impl graph::Component for Component {
     type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let key = format!("{}\n{}", ctx.id(), arguments.source.cache_key());
+        let cache = ctx
+            .services()
+            .storage()
+            .map(|storage| CacheFile::new(&storage.join(CACHE_DIRECTORY), &key));
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
             held: ModuleSlot::new(ctx),
+            cache,
+            applied: watch::Sender::new(ModuleContent::default()),
+            stale: Mutex::default(),
         })
     }
 
@@ -49,10 +71,24 @@ impl graph::Component for Component {
         self.held.module()
     }
 
+    fn module_applied(&self, module: ModuleContent) {
+        self.applied.send_replace(module);
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        if let Some(reason) = self.stale.lock().take() {
+            self.held.ctx.report_failure(reason, true);
+        }
+        let mut applied = self.applied.subscribe();
+        self.save_applied().await;
         let mut poll = self.arguments.source.polls();
         loop {
             tokio::select! {
+                biased;
+                Ok(()) = applied.changed() => {
+                    self.save_applied().await;
+                    continue;
+                }
                 () = stop.cancelled() => return Ok(()),
                 _ = poll.tick() => {}
             }
@@ -72,7 +108,28 @@ impl graph::ModuleSource for Component {
 
 impl graph::FetchExports for Component {
     async fn fetch(&self) -> Result<(), ComponentError> {
-        self.held.replace(self.fetch_module().await?);
+        let mut fetched = self.fetch_module().await;
+        let failure = match &fetched {
+            Err(error) => Some(error.to_string()),
+            // A proxy or a captive portal can return its own page with status 200.
+            Ok(module) => module
+                .files
+                .iter()
+                .find(|file| syntax::parse(file).1.has_errors())
+                .map(|file| format!("{} has a syntax error", file.name())),
+        };
+        if let Some(failure) = failure
+            && let Some(cached) = self.read_cached().await
+        {
+            let reason = format!("{failure}; using the cached module");
+            tracing::error!(component = %self.held.ctx.id(), "{reason}");
+            *self.stale.lock() = Some(reason);
+            fetched = Ok(cached);
+        }
+        let module = fetched?;
+        // It is saved by `run`, which only a successful load starts.
+        self.applied.send_replace(module.clone());
+        self.held.replace(module);
         Ok(())
     }
 }
@@ -81,14 +138,40 @@ impl Component {
     async fn fetch_module(&self) -> Result<ModuleContent, ComponentError> {
         let source = &self.arguments.source;
         let body = source.fetch(&self.client, RESPONSE_BYTES_MAX).await?;
-        let url = source.url();
-        let file = SourceFile::from_bytes(url.to_owned(), body.trim_ascii());
-        Ok(ModuleContent {
-            files: vec![file],
+        Ok(self.to_module(&body))
+    }
+
+    fn to_module(&self, body: &[u8]) -> ModuleContent {
+        let url = self.arguments.source.url();
+        ModuleContent {
+            files: vec![SourceFile::from_bytes(url.to_owned(), body.trim_ascii())],
             path: Some(folder_of(url).to_owned()),
             remote: true,
             secret: false,
-        })
+        }
+    }
+
+    async fn read_cached(&self) -> Option<ModuleContent> {
+        let text = self.cache.as_ref()?.read().await.unwrap_or_else(|error| {
+            tracing::warn!(component = %self.held.ctx.id(), "ignoring the cached module: {error}");
+            None
+        })?;
+        Some(self.to_module(text.as_bytes()))
+    }
+
+    async fn save_applied(&self) {
+        let text: String = self
+            .applied
+            .borrow()
+            .files
+            .iter()
+            .map(SourceFile::text)
+            .collect();
+        if let Some(cache) = &self.cache
+            && let Err(error) = cache.write(text).await
+        {
+            tracing::warn!(component = %self.held.ctx.id(), "failed to cache the module: {error}");
+        }
     }
 }
 

@@ -1,21 +1,18 @@
 //! Persistent state: the gateway's ID, the last good configuration and the results of trials.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    time::SystemTime,
-};
+use std::{collections::BTreeMap, fs, io, path::Path, time::SystemTime};
 
-use data_encoding::HEXLOWER;
 use engine::graph::{ComponentError, ErrorContext};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use support::uuid::uuid;
 
 use super::backlog::BacklogMove;
+use crate::cache_file::{CacheFile, write_private};
 
 /// Subdirectory of the storage path for cached configurations, as in Alloy.
 const FOLDER: &str = "remotecfg";
+
+const RECORD_EXTENSION: &str = "trial.json";
 
 /// The file that holds the generated ID.
 const SEED: &str = "corten_seed.json";
@@ -90,21 +87,52 @@ pub(super) struct TrialRecord {
     pub(super) moves: Vec<BacklogMove>,
 }
 
-/// The on-disk cache of the last good configuration.
+/// The on-disk cache of the last good configuration. Each server and ID has its own.
 #[derive(Clone, Debug)]
 pub(super) struct ConfigCache {
-    path: PathBuf,
+    /// Its name also depends on the attributes, so that every release finds it.
+    pub(super) config: CacheFile,
+    /// Holds the name that `config` had with the last attributes.
+    last_name: CacheFile,
 }
 
 impl ConfigCache {
-    /// Derives the cache path from `properties`, so that each combination of server and gateway has
-    /// its own file.
-    pub(super) fn new(storage: &Path, properties: &str) -> Self {
-        let sum = Sha256::digest(properties);
-        let name = HEXLOWER.encode(&sum[..8]);
+    pub(super) fn new(
+        storage: &Path,
+        url: &str,
+        id: &str,
+        attributes: &BTreeMap<String, String>,
+    ) -> Self {
+        let directory = storage.join(FOLDER);
         Self {
-            path: storage.join(FOLDER).join(name),
+            config: CacheFile::new(&directory, &format!("{url}\n{id}\n{attributes:?}")),
+            last_name: CacheFile::new(&directory, &format!("{url}\n{id}")).with_extension("name"),
         }
+    }
+
+    /// Renames the files if the attributes have changed. It can be repeated after a crash.
+    pub(super) async fn follow_attributes(&self) -> Result<(), ComponentError> {
+        let name = self
+            .config
+            .path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy();
+        match self.last_name.read().await? {
+            Some(last) if last == name => return Ok(()),
+            Some(last) if u64::from_str_radix(&last, 16).is_ok() => {
+                let previous = CacheFile {
+                    path: self.config.path.with_file_name(last),
+                };
+                previous
+                    .with_extension(RECORD_EXTENSION)
+                    .move_to(&self.record_file())
+                    .await?;
+                previous.move_to(&self.config).await?;
+            }
+            _ => {}
+        }
+        self.last_name.write(name.into_owned()).await
     }
 
     pub(super) async fn read_record(&self) -> Result<TrialRecord, ComponentError> {
@@ -121,61 +149,15 @@ impl ConfigCache {
         self.record_file().write(text).await
     }
 
-    fn record_file(&self) -> Self {
-        Self {
-            path: self.path.with_extension("trial.json"),
-        }
+    fn record_file(&self) -> CacheFile {
+        self.config.with_extension(RECORD_EXTENSION)
     }
-
-    /// Reads the cached configuration, if any.
-    ///
-    /// # Errors
-    /// Fails if the file exists but cannot be read.
-    pub(super) async fn read(&self) -> Result<Option<String>, ComponentError> {
-        match tokio::fs::read_to_string(&self.path).await {
-            Ok(text) => Ok(Some(text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => {
-                let path = self.path.display();
-                Err(format!("cannot read the configuration in {path}: {error}").into())
-            }
-        }
-    }
-
-    /// Caches a successfully loaded configuration.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written. The previous one is left intact.
-    pub(super) async fn write(&self, text: String) -> Result<(), ComponentError> {
-        let path = self.path.clone();
-        let written =
-            engine::task::run_blocking(move || write_private(&path, text.as_bytes())).await;
-        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.with_context(|| format!("cannot write {}", self.path.display()))
-    }
-}
-
-/// Writes a file atomically, readable only by its owner.
-fn write_private(path: &Path, text: &[u8]) -> io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt;
-
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)?;
-    }
-    let new = path.with_extension("new");
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&new)?;
-    io::Write::write_all(&mut file, text)?;
-    file.sync_all()?;
-    fs::rename(&new, path)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]
@@ -201,18 +183,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cache_is_separate_per_server_and_gateway() {
+    async fn cache_follows_the_attributes_but_not_the_url_or_id() {
         let directory = tempfile::tempdir().unwrap();
-        let one = ConfigCache::new(directory.path(), "a");
-        let other = ConfigCache::new(directory.path(), "b");
-        assert_eq!(one.read().await.unwrap(), None);
-        one.write("logging { }".to_owned()).await.unwrap();
-        one.write("tracing { }".to_owned()).await.unwrap();
-        assert_eq!(one.read().await.unwrap().as_deref(), Some("tracing { }"));
-        assert_eq!(other.read().await.unwrap(), None);
-        fs::write(&one.path, [0xff]).unwrap();
+        let open = async |url: &str, id: &str, role: &str| {
+            let attributes = BTreeMap::from([("role".to_owned(), role.to_owned())]);
+            let cache = ConfigCache::new(directory.path(), url, id, &attributes);
+            cache.follow_attributes().await.unwrap();
+            cache
+        };
+        let mut record = TrialRecord::default();
+        for role in ["store", "office", "store", "store"] {
+            let cache = open("url", "id", role).await;
+            assert_eq!(cache.config.read().await.unwrap(), record.verified);
+            assert_eq!(cache.read_record().await.unwrap(), record);
+            record.verified = Some(role.to_owned());
+            cache.config.write(role.to_owned()).await.unwrap();
+            cache.write_record(&record).await.unwrap();
+
+            for (url, id) in [("other", "id"), ("url", "other")] {
+                assert_eq!(open(url, id, role).await.config.read().await.unwrap(), None);
+            }
+        }
+        for entry in fs::read_dir(directory.path().join(FOLDER)).unwrap() {
+            let mode = entry.unwrap().metadata().unwrap().permissions().mode();
+            assert_eq!(mode & 0o077, 0);
+        }
+
+        let file = open("url", "id", "store").await.config;
+        fs::write(&file.path, [0xff]).unwrap();
         assert!(
-            one.read()
+            file.read()
                 .await
                 .unwrap_err()
                 .to_string()

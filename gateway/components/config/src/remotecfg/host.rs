@@ -73,13 +73,14 @@ impl RolloutHost for ProcessHost {
     }
 
     async fn read_cache(&self) -> (Option<Revision>, TrialRecord) {
-        let text = log_error(self.cache.read().await);
+        log_error(self.cache.follow_attributes().await);
+        let text = log_error(self.cache.config.read().await);
         let record = log_error(self.cache.read_record().await);
         (text.as_deref().map(Revision::new), record)
     }
 
     async fn save_config(&self, revision: &Revision) {
-        log_error(self.cache.write(revision.text.to_string()).await);
+        log_error(self.cache.config.write(revision.text.to_string()).await);
     }
 
     async fn save_record(&self, record: &TrialRecord) {

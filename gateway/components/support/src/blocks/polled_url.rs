@@ -83,6 +83,15 @@ impl PolledUrl {
         &self.url
     }
 
+    /// The parts of the request that select the response. It may contain credentials.
+    pub fn cache_key(&self) -> String {
+        let headers = self.headers.iter().flat_map(|(name, value)| [name, value]);
+        let parts = [&self.method, &self.url, &self.body]
+            .into_iter()
+            .chain(headers);
+        parts.map(String::as_str).collect::<Vec<_>>().join("\0")
+    }
+
     /// Returns the polling timer. Its first tick is one period from now.
     pub fn polls(&self) -> Interval {
         poll_timer(self.poll_frequency)

@@ -195,6 +195,9 @@ impl Engine {
                     node.planned = planned;
                     node.stale = false;
                     if let Some(content) = content {
+                        if let Some(runtime) = &node.work {
+                            runtime.instance.module_applied(&content);
+                        }
                         node.exports = content;
                         node.candidate = None;
                         let health = Health::healthy("module updated");
