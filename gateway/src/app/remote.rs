@@ -5,7 +5,7 @@ use std::sync::{Arc, Once};
 use futures::future::BoxFuture;
 use syntax::SourceFile;
 
-use super::{REMOTE, log_reload, summarize_diagnostics};
+use super::{App, REMOTE, log_reload, summarize_diagnostics};
 use crate::{
     alloy,
     graph::{BindPolicy, ComponentError, Engine, NodeView, restart_on_panic},
@@ -66,11 +66,11 @@ impl RemoteEngine for RemoteRunner {
 }
 
 fn describe(view: NodeView) -> RemoteComponent {
-    let worst = view.states.summary().into_iter().next();
+    let is_source = App::definition(&view.name).is_some_and(|definition| definition.is_source());
     RemoteComponent {
         id: view.id,
         forwards_data: view.forwards_data,
-        failure: view.failure,
-        notice: worst.map(|summary| summary.first.message),
+        // Discovery is a source of targets only.
+        is_source: is_source && view.forwards_data,
     }
 }

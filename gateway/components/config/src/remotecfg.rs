@@ -15,16 +15,19 @@
 mod api;
 mod backlog;
 mod cache;
+mod collapse;
 mod decision;
 mod host;
 pub mod messages;
 mod metrics;
+mod new_problems;
 mod period;
 mod poller;
 mod replay;
 mod revision;
 mod rollout;
 mod snapshot;
+mod verdict_note;
 mod verify;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

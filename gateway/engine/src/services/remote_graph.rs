@@ -34,17 +34,15 @@ pub enum RemoteLoad {
     Restore,
 }
 
-/// The state of a component of the remote configuration.
+/// A component of the remote configuration.
 #[derive(Clone, Debug)]
 pub struct RemoteComponent {
     /// The component ID.
     pub id: Arc<str>,
     /// Whether it forwards data to other components.
     pub forwards_data: bool,
-    /// Why it is unhealthy.
-    pub failure: Option<String>,
-    /// Its worst state other than working, such as a pattern that matches no file.
-    pub notice: Option<String>,
+    /// Whether it brings data into the graph.
+    pub is_source: bool,
 }
 
 /// Access to the remote configuration's graph. Cheap to clone.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{QueueLocation, exporter_type},
+    batch::{QueueLocation, component_of, exporter_type},
     delivery::{QueueAdmin, QueueOperation, QueueSelector},
     services::{QueueGuard, Services},
 };
@@ -56,6 +56,12 @@ impl BacklogMove {
             }
         }
         moves
+    }
+
+    /// Whether a configuration has the target, and does not read the backlog itself.
+    pub(super) fn applies_to(&self, running: &DeliverySnapshot) -> bool {
+        let has = |name: &str| running.components.contains(component_of(name));
+        has(&self.to) && !has(&self.from)
     }
 
     fn selector(&self) -> QueueSelector {

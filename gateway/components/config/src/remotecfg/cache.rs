@@ -75,6 +75,8 @@ fn read_id(path: &Path) -> Result<Option<String>, ComponentError> {
 pub(super) struct TrialRecord {
     /// The hash of the last revision that passed.
     pub(super) verified: Option<String>,
+    /// The hash of the good revision, and the reason for its verdict if there is one.
+    pub(super) note: Option<(String, String)>,
     /// The hash of the offered revision if it failed, and the reason.
     pub(super) rejected: Option<(String, String)>,
     /// The start of the last trial, until it passes or its dead letters are replayed.

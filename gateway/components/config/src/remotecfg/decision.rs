@@ -1,17 +1,27 @@
 //! Decides whether a configuration delivers as well as the last good one. These are pure functions.
 
-use engine::batch::{Signal, exporter_type};
+use engine::{
+    batch::Signal,
+    services::{ProblemId, ProblemKind},
+};
 
-use super::period::{PeriodSummary, SignalSummary};
+use super::{
+    collapse::expected_share,
+    new_problems::has_problem,
+    period::{PeriodSummary, SignalSummary},
+};
 
 /// With fewer items in a period, chance alone halves a signal's volume too often.
-const JUDGED_ITEMS_MIN: f64 = 20.0;
+pub(super) const JUDGED_ITEMS_MIN: f64 = 20.0;
 
 /// Traffic seldom falls below this fraction by chance. Another trial would only lose more data.
-const COLLAPSED_VOLUME: f64 = 0.05;
+pub(super) const COLLAPSED_VOLUME: f64 = 0.05;
 
 /// A backend rejects a few items now and then under any configuration.
 const LOST_ITEMS_TOLERATED: f64 = 5.0;
+
+/// Leaves space for the advice that follows, within the 1,024 bytes that every server keeps.
+const DESCRIPTION_BYTES_MAX: usize = 850;
 
 /// A way in which a period was worse than the baseline.
 #[derive(Clone, Debug)]
@@ -24,9 +34,9 @@ pub(super) struct Regression {
 
 #[derive(Clone, Debug, PartialEq)]
 enum RegressionKind {
-    /// Holds the component's ID without its label, which a revision may change.
-    Unhealthy(String),
-    UnhealthyExporter,
+    Problem(ProblemId),
+    /// Of a source or destination.
+    Collapse((String, Signal)),
     Undelivered(Signal),
     Lost(Signal),
     LowVolume(Signal),
@@ -38,7 +48,7 @@ pub(super) enum FailureCause {
     /// The last good configuration fails in the same way.
     Outage(String),
     /// The revision, or an outage that ended with the trial.
-    Uncertain(String),
+    Uncertain(Vec<Regression>),
     Revision(String),
 }
 
@@ -54,31 +64,50 @@ impl Baseline {
     /// The regressions of a period. A trial passes if it has none.
     pub(super) fn compare(&self, period: &PeriodSummary) -> Vec<Regression> {
         let mut found = Vec::new();
-        for (id, message) in &period.unhealthy {
-            if self
-                .periods
-                .last()
-                .is_some_and(|last| last.unhealthy.contains_key(id))
-            {
-                continue;
+        for (id, problem) in self.new_problems(period) {
+            if !self.is_tolerated(id, period) {
+                // The other kinds depend on clients, targets or backends.
+                let is_local = matches!(
+                    id.kind,
+                    ProblemKind::ComponentFailed | ProblemKind::TargetFailed | ProblemKind::NoMatch
+                );
+                found.push(Regression {
+                    kind: RegressionKind::Problem(id.clone()),
+                    message: problem.description.clone(),
+                    may_be_transient: !(is_local && problem.is_constant),
+                });
             }
-            let is_exporter = exporter_type(id).is_some();
-            let unlabelled = id.rsplit_once('.').map_or(id.as_str(), |(name, _)| name);
-            found.push(Regression {
-                kind: if is_exporter {
-                    RegressionKind::UnhealthyExporter
-                } else {
-                    RegressionKind::Unhealthy(unlabelled.to_owned())
-                },
-                message: format!("{id} is unhealthy: {message}"),
-                may_be_transient: is_exporter,
-            });
         }
         for signal in Signal::ALL {
             found.extend(self.compare_signal(period, signal));
             found.extend(self.find_collapse_during_stall(period, signal));
         }
+        // A loss ends a trial early, possibly before the next scrape.
+        if !self.is_losing(period) {
+            found.extend(self.find_collapses(period));
+        }
         found
+    }
+
+    fn find_collapses(&self, period: &PeriodSummary) -> Vec<Regression> {
+        let keys = self
+            .periods
+            .last()
+            .into_iter()
+            .flat_map(|good| good.rates.keys());
+        keys.filter_map(|key| {
+            let volume = self.compare_component(period, key)?;
+            volume.has_collapsed.then(|| Regression {
+                kind: RegressionKind::Collapse(key.clone()),
+                message: format!(
+                    "{}: {}",
+                    key.0,
+                    self.describe_volume(key.1, volume.fraction)
+                ),
+                may_be_transient: true,
+            })
+        })
+        .collect()
     }
 
     /// Describes a stalled destination. One that was already dead is skipped while others deliver,
@@ -153,15 +182,15 @@ impl Baseline {
         let describe = |fraction: f64| self.describe_volume(signal, fraction);
         let volume = self.fraction(period, signal, |rates| rates.volume)?;
         if volume < self.min_volume {
-            let earlier = &self.periods.last()?.notices;
-            let message = match period.notices.difference(earlier).next() {
-                Some(notice) => format!("{} ({notice})", describe(volume)),
-                None => describe(volume),
-            };
+            // The median may be that of a burst.
+            let was_as_low = self
+                .periods
+                .iter()
+                .any(|good| now.volume > COLLAPSED_VOLUME * good.signals[signal as usize].volume);
             return Some(regression(
                 RegressionKind::LowVolume(signal),
-                message,
-                volume >= COLLAPSED_VOLUME,
+                describe(volume),
+                was_as_low,
             ));
         }
         let delivered = self.fraction(period, signal, |rates| rates.delivered)?;
@@ -175,14 +204,18 @@ impl Baseline {
     }
 
     /// A rate as a fraction of its earlier median, or `None` if there was too little traffic.
-    fn fraction(
+    pub(super) fn fraction(
         &self,
         period: &PeriodSummary,
         signal: Signal,
         rate: fn(&SignalSummary) -> f64,
     ) -> Option<f64> {
         let rate_of = |period: &PeriodSummary| rate(&period.signals[signal as usize]);
-        let mut rates: Vec<f64> = self.periods.iter().map(rate_of).collect();
+        let mut rates: Vec<f64> = self
+            .periods
+            .iter()
+            .map(|good| rate_of(good) * expected_share(good, period, signal))
+            .collect();
         rates.sort_by(f64::total_cmp);
         let median = rates
             .get(rates.len() / 2)?
@@ -190,18 +223,15 @@ impl Baseline {
         (median * period.seconds >= JUDGED_ITEMS_MIN).then(|| rate_of(period) / median)
     }
 
-    /// Whether any signal had enough traffic for a comparison of its volume.
-    pub(super) fn has_traffic(&self, period: &PeriodSummary) -> bool {
-        let is_judged = |signal| {
-            self.fraction(period, signal, |rates| rates.volume)
-                .is_some()
-        };
-        Signal::ALL.into_iter().any(is_judged)
+    pub(super) fn is_losing(&self, period: &PeriodSummary) -> bool {
+        Signal::ALL
+            .into_iter()
+            .any(|signal| self.loses_more(period, signal))
     }
 
     /// Whether a signal has lost more than in any earlier period, both in items and as a share of
     /// its traffic. This also holds for a trial in progress.
-    pub(super) fn loses_more(&self, period: &PeriodSummary, signal: Signal) -> bool {
+    fn loses_more(&self, period: &PeriodSummary, signal: Signal) -> bool {
         let now = &period.signals[signal as usize];
         let items = (now.volume + now.lost) * period.seconds;
         let expected = self.periods.iter().map(|earlier| {
@@ -226,7 +256,16 @@ impl Baseline {
         let is_explained = |regression: &Regression| {
             remains(&regression.kind)
                 || match regression.kind {
-                    RegressionKind::UnhealthyExporter => self.has_stall(control),
+                    RegressionKind::Problem(ref id) => {
+                        has_problem(control, id, trial)
+                            || (regression.concerns_delivery() && self.has_stall(control))
+                    }
+                    // In the first half, sources catch up and clients reconnect.
+                    RegressionKind::Collapse(ref key) => {
+                        self.compare_component(trial, key).is_some_and(|volume| {
+                            volume.rate >= self.min_volume * control.halves(key)[1]
+                        })
+                    }
                     RegressionKind::Lost(signal) => remains(&RegressionKind::Undelivered(signal)),
                     RegressionKind::LowVolume(signal) => {
                         let volume =
@@ -236,7 +275,7 @@ impl Baseline {
                         is_as_low(control)
                             || (regression.may_be_transient && self.periods.iter().any(is_as_low))
                     }
-                    RegressionKind::Unhealthy(_) | RegressionKind::Undelivered(_) => false,
+                    RegressionKind::Undelivered(_) => false,
                 }
         };
 
@@ -245,7 +284,7 @@ impl Baseline {
         if own.is_empty() {
             FailureCause::Outage(describe(&explained))
         } else if own.iter().all(|regression| regression.may_be_transient) {
-            FailureCause::Uncertain(describe(&own))
+            FailureCause::Uncertain(own)
         } else {
             FailureCause::Revision(describe(&own))
         }
@@ -255,18 +294,30 @@ impl Baseline {
 impl Regression {
     /// Whether data reached a destination's queue, and only its delivery failed.
     pub(super) fn concerns_delivery(&self) -> bool {
-        matches!(
-            self.kind,
-            RegressionKind::UnhealthyExporter | RegressionKind::Undelivered(_)
-        )
+        self.is_failing_destination() || matches!(self.kind, RegressionKind::Undelivered(_))
+    }
+
+    fn is_failing_destination(&self) -> bool {
+        matches!(&self.kind, RegressionKind::Problem(id) if id.kind == ProblemKind::DestinationFailing)
+    }
+
+    /// Whether an earlier trial failed in the same way. Among many sources, one or another often
+    /// has a lull.
+    pub(super) fn repeats(&self, earlier: &[Self]) -> bool {
+        earlier.iter().any(|other| other.kind == self.kind)
     }
 }
 
 /// Joins the messages of the first few regressions.
 pub(super) fn describe(regressions: &[Regression]) -> String {
-    let messages = regressions
+    // A stall quotes the destination's error too, so that comes last.
+    let mut sorted = Vec::from_iter(regressions);
+    sorted.sort_by_key(|regression| regression.is_failing_destination());
+    let messages = sorted
         .iter()
         .take(4)
         .map(|regression| regression.message.as_str());
-    messages.collect::<Vec<_>>().join("; ")
+    let mut description = messages.collect::<Vec<_>>().join("; ");
+    description.truncate(description.floor_char_boundary(DESCRIPTION_BYTES_MAX));
+    description
 }

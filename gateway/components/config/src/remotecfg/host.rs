@@ -47,12 +47,14 @@ impl RolloutHost for ProcessHost {
     }
 
     async fn snapshot(&self) -> DeliverySnapshot {
+        let problems = self.services.problems().list().await;
         let Some(components) = self.graph.components().await else {
             // A graph that is shutting down must not decide a trial.
             return std::future::pending().await;
         };
         let senders = self.services.queues().destinations();
         DeliverySnapshot::new(&components, &senders, &self.services.ledger().accounts())
+            .with_problems(problems)
     }
 
     async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard> {

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+/// Starts the reason of a revision that was loaded without a trial at the operator's request.
+pub const TRIAL_SKIPPED: &str = "trial skipped";
+
 /// Requests a collector's configuration and reports the status of the previous one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetConfigRequest {

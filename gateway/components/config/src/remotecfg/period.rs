@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::batch::Signal;
+use engine::{
+    batch::Signal,
+    services::{ProblemId, ProblemKind},
+};
 
-use super::snapshot::DeliverySnapshot;
+use super::snapshot::{DeliverySnapshot, PipelineEnd};
 
 /// How one configuration behaved during a period.
 #[derive(Clone, Debug, Default)]
@@ -12,9 +15,21 @@ pub(super) struct PeriodSummary {
     pub(super) seconds: f64,
     /// Indexed like [`Signal::ALL`].
     pub(super) signals: [SignalSummary; Signal::ALL.len()],
-    /// The messages of the components that ended the period unhealthy, by ID.
-    pub(super) unhealthy: BTreeMap<String, String>,
-    pub(super) notices: BTreeSet<String>,
+    pub(super) components: BTreeSet<String>,
+    pub(super) ends: BTreeMap<String, PipelineEnd>,
+    /// The items per second of each source and destination, in each half of the period.
+    pub(super) rates: BTreeMap<(String, Signal), [f64; 2]>,
+    /// The problems that occurred in the second half.
+    pub(super) problems: BTreeMap<ProblemId, ObservedProblem>,
+}
+
+/// A problem during one period.
+#[derive(Clone, Debug)]
+pub(super) struct ObservedProblem {
+    pub(super) description: String,
+    pub(super) is_lasting: bool,
+    /// Whether it was listed for nearly the whole period.
+    pub(super) is_constant: bool,
 }
 
 /// The rates of one signal, in items per second.
@@ -51,22 +66,42 @@ impl PeriodSummary {
             }
         });
 
-        // A component that keeps failing is briefly healthy after each restart.
-        let mut unhealthy = last.unhealthy.clone();
-        for (id, message) in second_half.iter().flat_map(|snapshot| &snapshot.unhealthy) {
-            let times = second_half
-                .iter()
-                .filter(|snapshot| snapshot.unhealthy.contains_key(id));
-            if times.count() * 2 > second_half.len() {
-                unhealthy.insert(id.clone(), message.clone());
-            }
-        }
+        let middle = &second_half[0];
+        let keys = last.received.keys().chain(last.queues.keys());
+        let rates = keys
+            .filter(|key| last.ends.contains_key(&key.0))
+            .map(|key| {
+                let halves = [(first, middle), (middle, last)].map(|(from, to)| {
+                    let seconds = (to.time - from.time).as_secs_f64().max(f64::EPSILON);
+                    to.items(key).saturating_sub(from.items(key)) as f64 / seconds
+                });
+                (key.clone(), halves)
+            });
         Self {
             seconds,
             signals,
-            unhealthy,
-            notices: last.notices.clone(),
+            components: last.components.clone(),
+            ends: last.ends.clone(),
+            rates: rates.collect(),
+            problems: observe_problems(snapshots, second_half),
         }
+    }
+
+    /// The rates of a source or destination in each half.
+    pub(super) fn halves(&self, key: &(String, Signal)) -> [f64; 2] {
+        self.rates.get(key).copied().unwrap_or_default()
+    }
+
+    /// The sources or destinations of a signal, with their rates in each half.
+    pub(super) fn rates_of(
+        &self,
+        end: PipelineEnd,
+        signal: Signal,
+    ) -> impl Iterator<Item = (&String, [f64; 2])> {
+        self.rates
+            .iter()
+            .filter(move |(key, _)| key.1 == signal && self.ends.get(&key.0) == Some(&end))
+            .map(|(key, halves)| (&key.0, *halves))
     }
 
     pub(super) fn first_stall(&self) -> Option<&String> {
@@ -74,6 +109,47 @@ impl PeriodSummary {
             .iter()
             .find_map(|signal| signal.stalls.values().next())
     }
+}
+
+fn observe_problems(
+    all: &[DeliverySnapshot],
+    second_half: &[DeliverySnapshot],
+) -> BTreeMap<ProblemId, ObservedProblem> {
+    let latest: BTreeMap<_, _> = second_half
+        .iter()
+        .flat_map(|snapshot| &snapshot.problems)
+        .collect();
+    let observed = latest.into_iter().filter_map(|(id, description)| {
+        let share = |snapshots: &[DeliverySnapshot]| {
+            let listed = snapshots
+                .iter()
+                .filter(|snapshot| snapshot.problems.contains_key(id));
+            listed.count() as f64 / snapshots.len() as f64
+        };
+        let is_lasting = match id.kind {
+            // One refusal is listed for a minute, which can outlast a period or a revert.
+            ProblemKind::Refusing => {
+                let component = id.component.as_ref()?;
+                let [start, middle, end] = [all.first()?, second_half.first()?, all.last()?]
+                    .map(|snapshot| snapshot.refused.get(component).copied().unwrap_or(0));
+                if middle == end {
+                    return None;
+                }
+                start < middle && share(second_half) > 0.5
+            }
+            // One invalid item is listed for two minutes.
+            ProblemKind::BadInput => share(second_half) >= 1.0,
+            // A component that keeps failing is briefly healthy after each restart.
+            _ => share(second_half) > 0.5,
+        };
+        let problem = ObservedProblem {
+            description: description.clone(),
+            is_lasting,
+            is_constant: share(all) >= 0.75,
+        };
+        Some((id.clone(), problem))
+    });
+    observed.collect()
 }
 
 /// The delivered and the queued items of a signal.

@@ -6,6 +6,8 @@
 //!    `------------ outage, or a first uncertain failure ---'
 //! ```
 //!
+//! A rollback, and content that names the revision which it replaces, go straight to the cache.
+//!
 //! This runs independently of the polls, so that an unreachable server cannot delay a revert.
 
 #[cfg(test)]
@@ -13,7 +15,7 @@ mod tests;
 
 use std::time::{Duration, SystemTime};
 
-use engine::{batch::Signal, services::RemoteLoad, telemetry::redact};
+use engine::{services::RemoteLoad, telemetry::redact};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -25,10 +27,11 @@ use super::{
     cache::TrialRecord,
     decision::{Baseline, FailureCause, Regression, describe},
     host::RolloutHost,
-    messages::RevisionVerdict,
+    messages::{RevisionVerdict, TRIAL_SKIPPED},
     period::PeriodSummary,
     snapshot::DeliverySnapshot,
-    verify::VerifyBlock,
+    verdict_note::describe_success,
+    verify::{VerifyBlock, replaced_without_trial, skip_trial_line},
 };
 
 /// How long to wait for the first response before loading the cached configuration. The server
@@ -123,9 +126,10 @@ impl<H: RolloutHost> Rollout<H> {
 
     /// Takes a revision to its final verdict, unless it is superseded.
     async fn apply(&mut self, revision: &Revision) -> Result<(), RolloutError> {
+        let needs_trial = self.verify.is_some() && self.reason_to_skip_trial(revision).is_none();
         match self.record.rejected.clone() {
-            Some((hash, reason)) if hash == revision.hash && self.verify.is_some() => {
-                self.publish(revision, RevisionVerdict::Failed, &reason);
+            Some((hash, reason)) if hash == revision.hash && needs_trial => {
+                self.publish_with_advice(revision, RevisionVerdict::Failed, &reason);
                 return Ok(());
             }
             _ => self.update_record(|record| record.rejected = None).await,
@@ -150,27 +154,72 @@ impl<H: RolloutHost> Rollout<H> {
             _ if self.good.as_ref() == Some(revision) => self.restore().await?,
             Some(_) if revision.text.is_empty() => self.restore().await?,
             Some(verify) => {
-                let mut verify = verify
-                    .for_revision(&revision.text)
-                    .map_err(RolloutError::NotLoaded)?;
-                // A rollback is meant to remove the volume that later revisions added.
-                if self.record.replaced.contains(&revision.hash) {
-                    verify.min_volume = 0.0;
-                }
-                return Box::pin(self.run_trials(revision, verify)).await;
+                let Some(reason) = self.reason_to_skip_trial(revision) else {
+                    let verify = verify
+                        .for_revision(&revision.text)
+                        .map_err(RolloutError::NotLoaded)?;
+                    return Box::pin(self.run_trials(revision, verify)).await;
+                };
+                Box::pin(self.load_without_trial(revision, reason)).await?;
             }
             None => {
                 self.load(revision, RemoteLoad::Change).await?;
-                self.keep(revision, None).await;
+                self.keep(revision, TrialRecord::default()).await;
             }
         }
+        self.publish_kept(revision);
+        Ok(())
+    }
+
+    fn reason_to_skip_trial(&self, revision: &Revision) -> Option<String> {
+        if self.record.replaced.contains(&revision.hash) {
+            return Some(format!("{TRIAL_SKIPPED} for a rollback"));
+        }
+        // These differ during a trial, when the fleet's list shows the running one.
+        let current = [self.good.clone(), self.status.borrow().running.clone()];
+        replaced_without_trial(&revision.text)
+            .find(|hash| {
+                current
+                    .iter()
+                    .flatten()
+                    .any(|current| current.hash == *hash)
+            })
+            .map(|hash| format!("{TRIAL_SKIPPED} on request, to replace {hash}"))
+    }
+
+    async fn load_without_trial(
+        &mut self,
+        revision: &Revision,
+        reason: String,
+    ) -> Result<(), RolloutError> {
+        self.load(revision, RemoteLoad::Change).await?;
+        // A trial that this revision interrupts may have left a backlog and dead letters.
+        let running = self.host.snapshot().await;
+        let mut moves = self.record.moves.clone();
+        moves.retain(|backlog| backlog.applies_to(&running));
+        let record = TrialRecord {
+            note: Some((revision.hash.clone(), reason)),
+            replay_from: self.record.replay_from,
+            moves,
+            ..TrialRecord::default()
+        };
+        self.keep(revision, record).await;
+        Ok(())
+    }
+
+    /// Publishes the recorded verdict on a revision that has loaded.
+    fn publish_kept(&self, revision: &Revision) {
         let verdict = if self.record.verified.as_ref() == Some(&revision.hash) {
             RevisionVerdict::Verified
         } else {
             RevisionVerdict::Loaded
         };
-        self.publish(revision, verdict, "");
-        Ok(())
+        let note = self
+            .record
+            .note
+            .as_ref()
+            .filter(|(hash, _)| *hash == revision.hash);
+        self.publish(revision, verdict, note.map_or("", |(_, note)| note));
     }
 
     async fn run_trials(
@@ -178,7 +227,7 @@ impl<H: RolloutHost> Rollout<H> {
         revision: &Revision,
         verify: VerifyBlock,
     ) -> Result<(), RolloutError> {
-        let mut is_second_trial = false;
+        let mut unconfirmed = Vec::new();
         loop {
             let interruptions = match &self.record.unfinished {
                 Some((hash, count)) if *hash == revision.hash => *count,
@@ -201,13 +250,14 @@ impl<H: RolloutHost> Rollout<H> {
             let trial = trial?;
             let regressions = baseline.compare(&trial);
             if regressions.is_empty() {
-                let note = match trial.first_stall() {
-                    Some(stall) => format!("as before, {stall}"),
-                    None if baseline.has_traffic(&trial) => String::new(),
-                    None => "too little traffic to compare the volume".to_owned(),
+                let record = TrialRecord {
+                    verified: Some(revision.hash.clone()),
+                    note: Some((revision.hash.clone(), describe_success(&baseline, &trial))),
+                    ..TrialRecord::default()
                 };
-                self.keep(revision, Some(trial)).await;
-                self.publish(revision, RevisionVerdict::Verified, &note);
+                self.keep(revision, record).await;
+                self.periods.push(trial);
+                self.publish_kept(revision);
                 return Ok(());
             }
 
@@ -232,16 +282,24 @@ impl<H: RolloutHost> Rollout<H> {
 
             match baseline.find_cause(&trial, &control) {
                 FailureCause::Outage(reason) => {
-                    is_second_trial = false;
+                    unconfirmed.clear();
                     let reason = format!("the last good configuration fails too: {reason}");
-                    self.publish(revision, RevisionVerdict::Inconclusive, &reason);
+                    self.publish_with_advice(revision, RevisionVerdict::Inconclusive, &reason);
                 }
-                FailureCause::Uncertain(reason) if !is_second_trial => {
-                    is_second_trial = true;
+                FailureCause::Uncertain(found) => {
+                    let reason = describe(&found);
+                    if found
+                        .iter()
+                        .any(|regression| regression.repeats(&unconfirmed))
+                    {
+                        self.reject(revision, &reason).await;
+                        return Ok(());
+                    }
+                    unconfirmed.extend(found);
                     let reason = format!("reverted; a second trial follows: {reason}");
                     self.publish(revision, RevisionVerdict::Pending, &reason);
                 }
-                FailureCause::Uncertain(reason) | FailureCause::Revision(reason) => {
+                FailureCause::Revision(reason) => {
                     self.reject(revision, &reason).await;
                     return Ok(());
                 }
@@ -265,7 +323,7 @@ impl<H: RolloutHost> Rollout<H> {
             record.unfinished = None;
         })
         .await;
-        self.publish(revision, RevisionVerdict::Failed, reason);
+        self.publish_with_advice(revision, RevisionVerdict::Failed, reason);
     }
 
     /// Returns at once, unless the good configuration has run for less than a period.
@@ -318,10 +376,7 @@ impl<H: RolloutHost> Rollout<H> {
 
             snapshots.push(snapshot);
             let trial = PeriodSummary::new(&snapshots);
-            let is_losing = Signal::ALL
-                .into_iter()
-                .any(|signal| baseline.loses_more(&trial, signal));
-            if is_losing || Instant::now() >= end {
+            if baseline.is_losing(&trial) || Instant::now() >= end {
                 return Ok(trial);
             }
         }
@@ -412,23 +467,24 @@ impl<H: RolloutHost> Rollout<H> {
         Ok(())
     }
 
-    /// Makes the running revision the good one. `trial` is the trial that it has passed.
-    async fn keep(&mut self, revision: &Revision, trial: Option<PeriodSummary>) {
-        let verified = trial.is_some().then(|| revision.hash.clone());
-        let mut replaced = Vec::from_iter(self.good.as_ref().map(|good| good.hash.clone()));
-        replaced.extend_from_slice(&self.record.replaced);
-        replaced.truncate(REPLACED_REVISIONS_MAX);
-        self.update_record(|record| {
-            *record = TrialRecord {
-                verified,
-                replaced,
-                ..TrialRecord::default()
-            }
-        })
-        .await;
+    /// Makes the running revision the good one, and replaces the record apart from its history.
+    async fn keep(&mut self, revision: &Revision, mut next: TrialRecord) {
+        let previous = self.good.as_ref().map(|good| &good.hash);
+        let older = self
+            .record
+            .replaced
+            .iter()
+            .filter(|hash| Some(*hash) != previous);
+        next.replaced = previous
+            .into_iter()
+            .chain(older)
+            .take(REPLACED_REVISIONS_MAX)
+            .cloned()
+            .collect();
+        self.update_record(|record| *record = next).await;
         self.host.save_config(revision).await;
         self.good = Some(revision.clone());
-        self.periods = Vec::from_iter(trial);
+        self.periods.clear();
     }
 
     fn is_good_running(&self) -> bool {
@@ -473,6 +529,13 @@ impl<H: RolloutHost> Rollout<H> {
         if self.record != before {
             self.host.save_record(&self.record).await;
         }
+    }
+
+    /// Publishes the result of a trial that did not pass, with the line that overrides it.
+    fn publish_with_advice(&self, revision: &Revision, verdict: RevisionVerdict, reason: &str) {
+        let line = skip_trial_line(self.good.as_ref().map_or("", |good| &good.hash));
+        let reason = format!("{reason}; to load it without a trial, add this line: {line}");
+        self.publish(revision, verdict, &reason);
     }
 
     fn publish(&self, revision: &Revision, verdict: RevisionVerdict, reason: &str) {

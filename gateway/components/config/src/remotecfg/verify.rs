@@ -1,4 +1,4 @@
-//! The settings of a trial: the `verify` block, and a revision's own `min_volume`.
+//! The settings of a trial: the `verify` block, and the comments in a revision.
 
 use std::time::Duration;
 
@@ -8,6 +8,9 @@ use support::ArgumentError;
 /// server, and Alloy ignores it.
 const MIN_VOLUME_COMMENT: &str = "corten:min_volume";
 
+/// Starts the comment that names a revision which this one replaces without a trial.
+const SKIP_TRIAL_COMMENT: &str = "corten:skip_trial";
+
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -15,7 +18,8 @@ const PERIOD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct VerifyBlock {
-    /// The fraction of its earlier rate that each signal must still deliver, from 0 to 1.
+    /// The fraction of its earlier rate that each signal, and each steady source and exporter, must
+    /// keep, from 0 to 1.
     #[attr(default = 0.5)]
     pub(super) min_volume: f64,
     /// How long a trial lasts. Use several times the longest scrape interval or batch delay.
@@ -39,14 +43,9 @@ impl VerifyBlock {
 
     /// The settings for the trial of this configuration.
     pub(super) fn for_revision(self, text: &str) -> Result<Self, String> {
-        let declared = text.lines().find_map(|line| {
-            let comment = line.trim_start().strip_prefix("//")?;
-            comment.trim_start().strip_prefix(MIN_VOLUME_COMMENT)
-        });
-        let Some(declared) = declared else {
+        let Some(value) = comment_values(text, MIN_VOLUME_COMMENT).next() else {
             return Ok(self);
         };
-        let value = declared.trim().trim_start_matches('=').trim_start();
         match value.parse::<f64>() {
             Ok(min_volume) if (0.0..=1.0).contains(&min_volume) => Ok(Self { min_volume, ..self }),
             _ => Err(format!(
@@ -54,6 +53,28 @@ impl VerifyBlock {
             )),
         }
     }
+}
+
+/// The revisions that a configuration replaces without a trial.
+pub(super) fn replaced_without_trial(text: &str) -> impl Iterator<Item = &str> {
+    comment_values(text, SKIP_TRIAL_COMMENT)
+        .flat_map(|value| value.split(|character: char| !character.is_ascii_alphanumeric()))
+}
+
+/// The line with which a configuration replaces the revision `hash` without a trial.
+pub(super) fn skip_trial_line(hash: &str) -> String {
+    format!("// {SKIP_TRIAL_COMMENT} = {hash}")
+}
+
+/// The values of the lines `// NAME = VALUE`.
+fn comment_values<'a>(text: &'a str, name: &'static str) -> impl Iterator<Item = &'a str> {
+    text.trim_start_matches('\u{feff}')
+        .lines()
+        .filter_map(move |line| {
+            let comment = line.trim_start().strip_prefix("//")?;
+            let rest = comment.trim_start().strip_prefix(name)?;
+            Some(rest.trim().trim_start_matches('=').trim_start())
+        })
 }
 
 #[cfg(test)]

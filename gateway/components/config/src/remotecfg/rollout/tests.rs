@@ -1,10 +1,15 @@
 //! Rollouts on a simulated edge, with a simulated clock.
 
+mod components;
+mod noise;
+
 use std::sync::Arc;
 
-use engine::services::QueueGuard;
+use engine::{
+    batch::Signal,
+    services::{NodeProblem, ProblemKind, ProblemSeverity, QueueGuard},
+};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -12,15 +17,23 @@ use super::{
     RevisionVerdict::{Failed, Inconclusive, Loaded, Pending, Verified},
     *,
 };
+use crate::remotecfg::snapshot::PipelineEnd;
 
 const PERIOD: Duration = Duration::from_secs(300);
 const EXPORTER: &str = "remotecfg/loki.write.default";
+const SECOND_EXPORTER: &str = "remotecfg/loki.write.second";
 
-/// An edge whose configuration is a word that names its fault.
+/// The items that arrive in each second, and how many of them the backend rejects.
+type Traffic = Box<dyn FnMut() -> (u64, u64) + Send>;
+
+/// An edge whose configuration is a few words that name its faults. Those of a source apply to the
+/// first one.
 struct EdgeModel {
     totals: DeliverySnapshot,
-    /// The items that arrive in each second, and how many of them the backend rejects.
-    traffic: Box<dyn FnMut() -> (u64, u64) + Send>,
+    sources: Vec<Traffic>,
+    /// The problems of the host, with the index of their source.
+    faults: Vec<(usize, ProblemKind)>,
+    last_refusal: Option<Instant>,
     is_backend_down: bool,
     /// The configuration that fails to load.
     unloadable: &'static str,
@@ -31,42 +44,109 @@ struct EdgeModel {
 }
 
 impl EdgeModel {
-    fn advance(&mut self) {
-        let config = self.loads.last().and_then(|text| text.lines().next());
-        let totals = &mut self.totals;
-        totals.unhealthy.clear();
-        if config == Some("unhealthy") {
-            totals
-                .unhealthy
-                .insert("remotecfg/loki.source.file.a".into(), "denied".into());
-        }
+    fn has(&self, word: &str) -> bool {
+        self.loads
+            .last()
+            .is_some_and(|text| text.split_whitespace().any(|own| own == word))
+    }
 
-        let queue = totals
-            .queues
-            .entry((EXPORTER.into(), Signal::Logs))
-            .or_default();
-        while totals.time < Instant::now() {
-            totals.time += Duration::from_secs(1);
-            let (items, rejected) = (self.traffic)();
-            let (queued, lost) = match config {
-                None | Some("filter") => (0, 0),
-                Some("sampler") => (items / 4, 0),
-                Some("verbose") => (items * 4, 0),
-                Some("lossy") => (items - items / 10, items / 10),
-                Some(_) => (items - rejected, rejected),
-            };
-            totals.lost[Signal::Logs as usize] += lost;
+    fn source_id(&self, index: usize) -> String {
+        let module = if self.has("moved") { "logs.all/" } else { "" };
+        format!("remotecfg/{module}loki.source.file.s{index}")
+    }
+
+    fn advance(&mut self) {
+        let seconds = self.totals.time.elapsed().as_secs();
+        self.totals.time += Duration::from_secs(seconds);
+        self.totals.ends.clear();
+        for index in 0..self.sources.len() {
+            let (mut items, mut rejected) = (0, 0);
+            for _ in 0..seconds {
+                let next = self.sources[index]();
+                items += next.0;
+                rejected += next.1;
+            }
+            let accepted = self.receive(index, items);
+            self.export(index, accepted, rejected.min(accepted));
+        }
+        self.totals.components = self.totals.ends.keys().cloned().collect();
+    }
+
+    fn receive(&mut self, index: usize, items: u64) -> u64 {
+        let id = self.source_id(index);
+        let accepted = match index {
+            0 if self.has("removed") => return 0,
+            0 if self.has("port") || self.has("path") => 0,
+            0 if self.has("fewer") => items / 4,
+            0 if self.has("output") && items > 0 => {
+                *self.totals.refused.entry(id.clone()).or_default() += items;
+                self.last_refusal = Some(Instant::now());
+                0
+            }
+            _ => items,
+        };
+        self.totals.ends.insert(id.clone(), PipelineEnd::Source);
+        *self.totals.received.entry((id, Signal::Logs)).or_default() += accepted;
+        accepted
+    }
+
+    fn export(&mut self, index: usize, items: u64, rejected: u64) {
+        let (queued, lost) = match index {
+            _ if self.loads.is_empty() || self.has("filter") => (0, 0),
+            0 if self.has("unrouted") => (0, 0),
+            _ if self.has("sampler") => (items / 4, 0),
+            _ if self.has("verbose") => (items * 4, 0),
+            _ if self.has("lossy") => (items - items / 10, items / 10),
+            _ => (items - rejected, rejected),
+        };
+        let exporters: &[&str] = match index {
+            0 if self.has("split") => &[SECOND_EXPORTER],
+            _ if self.has("mirrored") => &[EXPORTER, SECOND_EXPORTER],
+            _ => &[EXPORTER],
+        };
+        let delivers = !self.is_backend_down && !self.has("endpoint");
+        self.totals.lost[Signal::Logs as usize] += lost;
+        for &name in exporters {
+            self.totals
+                .ends
+                .insert(name.into(), PipelineEnd::Destination);
+            let queue = self
+                .totals
+                .queues
+                .entry((name.into(), Signal::Logs))
+                .or_default();
             queue.queued += queued;
-            if !self.is_backend_down && config != Some("endpoint") {
+            if delivers {
                 queue.delivered += std::mem::take(&mut queue.queued);
             }
         }
+    }
+
+    fn problems(&self) -> Vec<NodeProblem> {
+        // As in a short trial, a refusal stays listed throughout the control period.
+        let has_refused = self
+            .last_refusal
+            .is_some_and(|time| time.elapsed() < PERIOD * 5);
+        let own = [
+            (self.has("unhealthy"), ProblemKind::ComponentFailed),
+            (self.has("path"), ProblemKind::NoMatch),
+            (self.has("target"), ProblemKind::TargetDown),
+            (has_refused, ProblemKind::Refusing),
+        ];
+        own.into_iter()
+            .filter_map(|(is_listed, kind)| is_listed.then_some((0, kind)))
+            .chain(self.faults.iter().copied())
+            .map(|(index, kind)| {
+                NodeProblem::new(kind, ProblemSeverity::Warning, &format!("{kind:?}"))
+                    .with_component(&self.source_id(index))
+            })
+            .collect()
     }
 }
 
 impl RolloutHost for Arc<Mutex<EdgeModel>> {
     async fn load(&self, revision: &Revision, _: RemoteLoad) -> Result<(), String> {
-        if &*revision.text == self.lock().unloadable {
+        if revision.text.starts_with(self.lock().unloadable) {
             return Err("expected a block".into());
         }
         let mut model = self.lock();
@@ -78,7 +158,7 @@ impl RolloutHost for Arc<Mutex<EdgeModel>> {
     async fn snapshot(&self) -> DeliverySnapshot {
         let mut model = self.lock();
         model.advance();
-        model.totals.clone()
+        model.totals.clone().with_problems(model.problems())
     }
 
     async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard> {
@@ -120,20 +200,26 @@ impl SimulatedEdge {
         Self::start(|| (20, 0)).await
     }
 
-    /// Starts an edge, and runs the configuration `good` until it has a baseline.
     async fn start(traffic: impl FnMut() -> (u64, u64) + Send + 'static) -> Self {
+        Self::with_sources("good", vec![Box::new(traffic)]).await
+    }
+
+    /// Starts an edge, and runs its first configuration until it has a baseline.
+    async fn with_sources(config: &str, sources: Vec<Traffic>) -> Self {
         let mut totals = DeliverySnapshot::new(&[], &[], &[]);
         totals.destinations.insert(EXPORTER.into());
         let mut edge = Self::run(Arc::new(Mutex::new(EdgeModel {
             totals,
-            traffic: Box::new(traffic),
+            sources,
+            faults: Vec::new(),
+            last_refusal: None,
             is_backend_down: false,
             unloadable: "syntax",
             loads: Vec::new(),
             replays: Vec::new(),
             cache: Default::default(),
         })));
-        assert_eq!(edge.apply("good").await, Loaded);
+        assert_eq!(edge.apply(config).await, Loaded);
         sleep(PERIOD * 3).await;
         edge
     }
@@ -183,6 +269,10 @@ impl SimulatedEdge {
             .verdict
     }
 
+    fn reason(&self) -> String {
+        self.status.borrow().reason.clone()
+    }
+
     fn loads(&self) -> Vec<String> {
         self.model.lock().loads.clone()
     }
@@ -196,7 +286,7 @@ impl SimulatedEdge {
 async fn bad_revisions_are_reverted_within_a_period_and_stay_rejected() {
     for (fault, trials, expected) in [
         ("syntax", 0, "expected a block"),
-        ("unhealthy", 1, "is unhealthy: denied"),
+        ("unhealthy", 1, "s0: ComponentFailed"),
         ("filter", 1, "logs arrive at 0%"),
         ("lossy", 1, "dropped or rejected"),
         ("sampler", 2, "logs arrive at 25%"),
@@ -349,13 +439,54 @@ async fn revision_fails_after_three_interrupted_trials() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rollback_may_reduce_the_volume() {
+async fn rollback_loads_at_once_and_stays_during_an_outage() {
     let mut edge = SimulatedEdge::steady().await;
     assert_eq!(edge.apply("verbose").await, Verified);
     assert_eq!(edge.apply("verbose\n// amended").await, Verified);
     let mut edge = edge.restart();
     assert_eq!(edge.apply("unknown").await, Failed);
-    assert_eq!(edge.apply("good").await, Verified);
+
+    edge.model.lock().is_backend_down = true;
+    let start = Instant::now();
+    assert_eq!(edge.apply("good").await, Loaded);
+    assert_eq!(start.elapsed(), Duration::ZERO);
+    sleep(PERIOD * 20).await;
+    assert_eq!(edge.loads().last().unwrap(), "good");
+    let mut edge = edge.restart();
+    assert_eq!(edge.apply("good").await, Loaded);
+    assert!(edge.reason().starts_with(TRIAL_SKIPPED));
+}
+
+#[tokio::test(start_paused = true)]
+async fn quoted_line_skips_only_one_trial() {
+    let mut edge = SimulatedEdge::steady().await;
+    assert_eq!(edge.apply("sampler").await, Failed);
+    let reason = edge.reason();
+    let (_, line) = reason.split_once("add this line: ").unwrap();
+    assert_eq!(edge.apply(&format!("syntax\n{line}")).await, Failed);
+    assert_eq!(edge.cached(), "good");
+
+    let repair = format!("sampler\n{line}");
+    let start = Instant::now();
+    assert_eq!(edge.apply(&repair).await, Loaded);
+    assert_eq!(start.elapsed(), Duration::ZERO);
+    for forgotten in [line, "// corten:skip_trial"] {
+        assert_eq!(edge.apply(&format!("filter\n{forgotten}")).await, Failed);
+        assert_eq!(edge.cached(), repair);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn skipped_trial_replays_the_dead_letters_of_the_interrupted_one() {
+    for replaced in ["good", "lossy"] {
+        let mut edge = SimulatedEdge::steady().await;
+        edge.offer("lossy");
+        sleep(PERIOD / 40).await;
+        let repair = skip_trial_line(&Revision::new(replaced).hash);
+        assert_eq!(edge.apply(&repair).await, Loaded);
+        sleep(PERIOD).await;
+        assert_eq!(edge.model.lock().replays, [repair]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -381,51 +512,4 @@ async fn dead_destination_blocks_only_a_revision_that_changes_its_error() {
     fail_archive(&edge, "401");
     sleep(PERIOD).await;
     assert_eq!(edge.cached(), "better");
-}
-
-/// From 0.03 to 100 items a second on average. About every two minutes, the rate changes to between
-/// a third of that and three times as much, or to a burst or a silence. Up to 1% are rejected.
-fn noisy_traffic(seed: u64) -> impl FnMut() -> (u64, u64) + Send {
-    let mut rng = StdRng::seed_from_u64(seed);
-    let mean = 10_f64.powf(rng.random_range(-1.5..2.0));
-    let rejected_share: f64 = rng.random_range(0.0..0.01);
-    let mut factor = 1.0;
-    move || {
-        if rng.random_ratio(1, 120) {
-            factor = match rng.random_range(0..20) {
-                0 => 0.0,
-                1 => 10.0,
-                _ => 3_f64.powf(rng.random_range(-1.0..1.0)),
-            };
-        }
-        let items = (mean * factor + rng.random::<f64>()).floor();
-        (
-            items as u64,
-            (items * rejected_share + rng.random::<f64>()) as u64,
-        )
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn at_most_one_percent_of_good_changes_are_rejected() {
-    let mut rejected = Vec::new();
-    for seed in 0..1000 {
-        let mut edge = SimulatedEdge::start(noisy_traffic(seed)).await;
-        if edge.apply("better").await != Verified {
-            rejected.push(edge.status.borrow().reason.clone());
-        }
-    }
-    println!("{} of 1000 good changes were rejected", rejected.len());
-    assert!(rejected.len() <= 10, "{rejected:#?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn noise_does_not_hide_bad_changes() {
-    for seed in 0..50 {
-        for fault in ["filter", "endpoint"] {
-            let mut noise = noisy_traffic(seed);
-            let mut edge = SimulatedEdge::start(move || (noise().0 + 1, 0)).await;
-            assert_eq!(edge.apply(fault).await, Failed, "{fault} {seed}");
-        }
-    }
 }
