@@ -67,3 +67,14 @@ tests:
         exp_samples:
           - { labels: '{alertname="CortenFleetEdgesFailed"}', value: 1 }
           - { labels: '{alertname="CortenFleetEdgesSilent"}', value: 1 }
+
+  - name: an unhealthy edge fires an alert, unless it recovers soon
+    interval: 1m
+    input_series:
+      - { series: 'corten_fleet_edges{group="stores", state="unhealthy"}', values: 1x10 }
+      - { series: 'corten_fleet_edges{group="offices", state="unhealthy"}', values: _x6 1x2 stale }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="CortenFleetEdgesFailed", group="stores"}', value: 1 }

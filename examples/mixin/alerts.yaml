@@ -128,12 +128,12 @@ groups:
           summary: "{{ $labels.instance }} cannot write to the Kafka topic {{ $labels.topic }}."
           runbook_url: docs/troubleshoot/runbooks.md#cortenkafkalogwritesfailing
       - alert: CortenFleetEdgesFailed
-        expr: max without (instance, pod) (corten_fleet_edges{state=~"failed|unmatched"}) > 0
+        expr: max without (instance, pod) (corten_fleet_edges{state=~"failed|unhealthy|unmatched"}) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} edges of {{ $labels.component_id }} have rejected their configuration, or match no group. `corten fleet status` lists them."
+          summary: "{{ $value }} edges of {{ $labels.component_id }} are in the state {{ $labels.state }}. `corten fleet status` lists them with the cause."
           runbook_url: docs/troubleshoot/runbooks.md#cortenfleetedgesfailed
       - alert: CortenFleetEdgesSilent
         expr: max without (instance, pod) (corten_fleet_edges{state="silent"}) > 0

@@ -17,15 +17,16 @@ pub struct FleetOptions {
 /// Subcommands of `corten fleet`.
 #[derive(Debug, Subcommand)]
 pub enum FleetCommand {
-    /// List each edge's version, revision, last contact, backlog and verdict
+    /// List each edge's revision, backlog, health and verdict, problems first, and count the edges
+    /// by revision
     Status {
         /// List only the edges of this group. Default: all
         group: Option<String>,
         #[command(flatten)]
         status: StatusOptions,
     },
-    /// Wait for the canaries' verdict on a file. Exits 0 when at least one has verified it and none
-    /// is pending or has failed, 1 on a failure, and 2 at the timeout
+    /// Wait for the verdict of the canaries, or of a whole group, on a file. Exits 0 on success, 1
+    /// if the file fails on an edge, and 2 at the timeout
     Wait(FleetWaitOptions),
 }
 
@@ -35,8 +36,13 @@ pub struct FleetWaitOptions {
     /// Label of the group block
     pub group: String,
 
-    /// File with the exact content of the group's canary block
+    /// File with the exact content of the group's canary block, or with --all, of the group
     pub file: PathBuf,
+
+    /// Wait until every running edge of the group has verified or loaded the file, as after a
+    /// promotion or a rollback
+    #[arg(long)]
+    pub all: bool,
 
     #[command(flatten)]
     pub node: NodeOptions,

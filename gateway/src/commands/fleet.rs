@@ -60,10 +60,29 @@ fn print_status(group: Option<&str>, options: &StatusOptions) -> Result<ExitCode
         write_out(&format!("{}\n", serde_json::to_string(&listings)?))?;
     } else {
         let header = [
-            "EDGE", "GROUP", "VERSION", "REVISION", "CONTACT", "QUEUED", "VERDICT",
+            "EDGE", "GROUP", "VERSION", "REVISION", "CONTACT", "QUEUED", "LOGIN", "STATUS",
         ];
-        let edges = listings.iter().flat_map(|listing| &listing.edges);
-        write_out(&format_table(header, edges.map(to_row).collect()))?;
+        let mut edges = Vec::from_iter(listings.iter().flat_map(|listing| &listing.edges));
+        edges.sort_by_cached_key(|edge| edge.display_order());
+        write_out(&format_table(
+            header,
+            edges.into_iter().map(to_row).collect(),
+        ))?;
+
+        let counts = listings.iter().flat_map(FleetListing::count_revisions);
+        let rows = Vec::from_iter(counts.map(|count| {
+            [
+                count.group,
+                count.revision,
+                count.edges.to_string(),
+                count.states,
+            ]
+            .map(to_cell)
+        }));
+        if !rows.is_empty() {
+            let table = format_table(["GROUP", "REVISION", "EDGES", "STATES"], rows);
+            write_out(&format!("\n{table}"))?;
+        }
     }
     for warning in listings.iter().filter_map(FleetListing::warning) {
         writeln!(io::stderr(), "warning: {warning}")?;
@@ -71,7 +90,7 @@ fn print_status(group: Option<&str>, options: &StatusOptions) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-fn to_row(edge: &EdgeStatus) -> [String; 7] {
+fn to_row(edge: &EdgeStatus) -> [String; 8] {
     let age = syntax::format_duration(Duration::from_secs(edge.last_contact_seconds));
     let role = if edge.is_canary { " (canary)" } else { "" };
     let cells = [
@@ -83,7 +102,12 @@ fn to_row(edge: &EdgeStatus) -> [String; 7] {
         edge.queued_items
             .map(|items| items.to_string())
             .unwrap_or_default(),
+        edge.login.clone(),
         edge.describe(),
     ];
-    cells.map(|cell| format_cell(&serde_json::Value::String(cell)))
+    cells.map(to_cell)
+}
+
+fn to_cell(text: String) -> String {
+    format_cell(&serde_json::Value::String(text))
 }

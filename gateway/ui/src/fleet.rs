@@ -19,6 +19,8 @@ pub struct FleetPage {
     pub filter: String,
     /// The number of edges in each state, regardless of the search.
     pub counts: BTreeMap<&'static str, u64>,
+    /// The number of edges by running revision, regardless of the search.
+    pub revisions: Vec<RevisionRow>,
     /// The edges, worst first.
     pub rows: Vec<EdgeRow>,
     /// The number of matching edges that are not shown.
@@ -27,11 +29,22 @@ pub struct FleetPage {
     pub warnings: Vec<String>,
 }
 
+/// The edges of one group that run one revision.
+#[derive(Clone, Debug)]
+pub struct RevisionRow {
+    pub group: String,
+    pub revision: String,
+    pub edges: u64,
+    /// The number of them in each state.
+    pub states: String,
+}
+
 /// One edge.
 #[derive(Clone, Debug)]
 pub struct EdgeRow {
     pub id: String,
     pub name: String,
+    pub login: String,
     pub group: String,
     pub is_canary: bool,
     pub version: String,
@@ -42,7 +55,7 @@ pub struct EdgeRow {
     /// Its backlog, if it reports one.
     pub queued_items: Option<u64>,
     pub state: DisplayState,
-    /// The verdict and its reason.
+    /// The current health and the verdict.
     pub verdict: String,
 }
 
@@ -63,6 +76,31 @@ impl FleetPage {
         frame.form_page(NavigationTab::Fleet, "Fleet", &content)
     }
 
+    fn render_revisions(&self) -> Markup {
+        html! {
+            div.scroll {
+                table {
+                    thead {
+                        tr {
+                            th { "Group" } th { "Running revision" }
+                            th.number { "Edges" } th { "States" }
+                        }
+                    }
+                    tbody {
+                        @for row in &self.revisions {
+                            tr {
+                                td { (row.group) }
+                                td { code { (row.revision) } }
+                                td.number { (units::whole(row.edges)) }
+                                td { (row.states) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
     fn render_edges(&self, frame: &PageContext) -> Markup {
         html! {
             p.note {
@@ -75,9 +113,10 @@ impl FleetPage {
                 a href=(frame.link("/api/v0/fleet")) { "JSON" }
             }
             @for warning in &self.warnings { p { strong { "Warning: " } (warning) } }
+            @if !self.revisions.is_empty() { (self.render_revisions()) }
             form.search method="get" action=(frame.link("/fleet")) {
                 input type="search" name="search" value=(self.filter)
-                    placeholder="Edge, group, revision or state" aria-label="Search for edges";
+                    placeholder="Edge, login, group, revision or state" aria-label="Search for edges";
                 button { "Search" }
             }
             @if self.rows.is_empty() {
@@ -87,9 +126,10 @@ impl FleetPage {
                     table {
                         thead {
                             tr {
-                                th { "Edge" } th { "Group" } th { "Version" } th { "Revision" }
+                                th { "Edge" } th { "Login" } th { "Group" }
+                                th { "Version" } th { "Revision" }
                                 th.number { "Last contact" } th.number { "Queued items" }
-                                th { "Verdict" }
+                                th { "Health and verdict" }
                             }
                         }
                         tbody { @for row in &self.rows { (row.render()) } }
@@ -106,6 +146,7 @@ impl EdgeRow {
         html! {
             tr {
                 td.id { (self.id) " " span.opaque { (self.name) } }
+                td { (self.login) }
                 td { (self.group) @if self.is_canary { " (canary)" } }
                 td { (self.version) }
                 td { code { (self.revision) } }

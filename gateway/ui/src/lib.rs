@@ -44,7 +44,7 @@ pub use cluster::{ClusterPage, MemberRow};
 pub use completion::{Completion, Completions};
 pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 pub use cost::{AggregationRules, CostEntry, CostPage, CostTable};
-pub use fleet::{EdgeRow, FleetPage};
+pub use fleet::{EdgeRow, FleetPage, RevisionRow};
 pub use frame::{PageContext, StaticAsset, assets};
 pub use live::{LivePage, MatchingTargets};
 pub use manage_queue::{ManageQueuePage, PlannedChange};

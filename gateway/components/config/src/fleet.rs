@@ -4,11 +4,13 @@
 //! it receives. A query merges the records of all nodes.
 
 mod connect;
+mod edge_status;
 mod groups;
 mod inventory;
 mod listing;
 pub mod server;
 mod service;
 
-pub use groups::check_syntax;
-pub use listing::{EdgeStatus, FleetListing, FleetState};
+pub use edge_status::EdgeStatus;
+pub use groups::{check_syntax, served_revision};
+pub use listing::{FleetListing, FleetState, RevisionCount};

@@ -1,11 +1,11 @@
 //! The Fleet page.
 
-use std::{cmp::Reverse, time::Duration};
+use std::time::Duration;
 
 use axum::{extract::Query, response::Response};
 use config::fleet::EdgeStatus;
 use serde::Deserialize;
-use ui::{DisplayState, EdgeRow, FleetPage};
+use ui::{DisplayState, EdgeRow, FleetPage, RevisionRow};
 
 use super::PageRequest;
 use crate::admin::fleet;
@@ -31,15 +31,28 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>)
     let mut edges = Vec::new();
     for listing in listings {
         page.warnings.extend(listing.warning());
+        page.revisions.extend(
+            listing
+                .count_revisions()
+                .into_iter()
+                .map(|count| RevisionRow {
+                    group: count.group,
+                    revision: count.revision,
+                    edges: count.edges,
+                    states: count.states,
+                }),
+        );
         edges.extend(listing.edges);
     }
+    page.revisions.truncate(ROWS_MAX);
     for edge in &edges {
         *page.counts.entry(edge.state()).or_default() += 1;
     }
     edges.retain(|edge| {
-        let fields: [&str; 5] = [
+        let fields: [&str; 6] = [
             &edge.id,
             &edge.name,
+            &edge.login,
             &edge.group,
             &edge.running_revision,
             edge.state(),
@@ -48,7 +61,7 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>)
             .iter()
             .any(|field| field.to_lowercase().contains(&wanted))
     });
-    edges.sort_by_key(|edge| Reverse((edge_state(edge), edge.is_canary)));
+    edges.sort_by_cached_key(EdgeStatus::display_order);
     page.more = edges.len().saturating_sub(ROWS_MAX);
     page.rows = edges.into_iter().take(ROWS_MAX).map(to_row).collect();
     request.respond(page.render(&request.frame))
@@ -58,7 +71,7 @@ fn edge_state(edge: &EdgeStatus) -> DisplayState {
     match edge.state() {
         "verified" => DisplayState::Good,
         "pending" | "inconclusive" => DisplayState::Waiting,
-        "failed" | "silent" | "unmatched" => DisplayState::Bad,
+        _ if edge.needs_attention() => DisplayState::Bad,
         _ => DisplayState::Unknown,
     }
 }
@@ -69,6 +82,7 @@ fn to_row(edge: EdgeStatus) -> EdgeRow {
         verdict: edge.describe(),
         id: edge.id,
         name: edge.name,
+        login: edge.login,
         group: edge.group,
         is_canary: edge.is_canary,
         version: edge.version,

@@ -21,6 +21,9 @@ from reference_server import start_nginx
 
 CORTEN, CLIENT = (str(Path(path).resolve()) for path in sys.argv[1:3])
 
+# The first canary is the fourth edge.
+EDGES = max(4, int(os.environ.get("FLEET_EDGES", "20")))
+
 PIPELINE = """
 otelcol.receiver.otlp "applications" {
     http { endpoint = "127.0.0.1:" + sys.env("PORT") }
@@ -121,13 +124,18 @@ class Rollouts(FleetCase):
         self.assertEqual(result.returncode, status, result)
         self.assertIn(reason, result.stderr if status else result.stdout)
 
+    def expect_whole_group(self, summary: str) -> None:
+        result = self.bed.fleet("wait", "stores", "stable.alloy", "--all", "--timeout=4m")
+        self.assertEqual(result.returncode, 0, result)
+        self.assertIn(summary, result.stdout.splitlines()[-1])
+
     def expect_no_loss(self) -> None:
         expected = set(self.acknowledged)
         wait_until("all acknowledged items have arrived", lambda: expected <= self.backend.items)
         print(f"  all {len(expected)} acknowledged items arrived", flush=True)
 
     def test_bad_changes(self) -> None:
-        self.start_fleet(20)
+        self.start_fleet(EDGES)
         for name, (text, reason) in BAD_CHANGES.items():
             started = time.monotonic()
             self.bed.write("next", text)
@@ -177,7 +185,16 @@ class Rollouts(FleetCase):
         self.expect_verdict(0, "1 verified")
 
         self.bed.write("stable", text)
+        self.bed.write("next", "")
+        self.expect_whole_group("4 verified")
         self.wait_for_fleet(text, "verified")
+
+        self.backend.is_down = True
+        wait_until("all edges are unhealthy", lambda: "4 unhealthy" in self.bed.fleet("status").stdout)
+        self.bed.write("stable", PIPELINE)
+        self.expect_whole_group("rollback")
+        self.backend.is_down = False
+        self.wait_for_fleet(PIPELINE, "loaded")
         self.expect_no_loss()
 
 

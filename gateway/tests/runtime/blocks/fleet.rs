@@ -227,7 +227,6 @@ async fn invalid_arguments_are_rejected() {
     let fleet = FleetGateway::start("").await;
     for (valid, invalid, expected) in [
         ("insecure = true", "", "needs a tls block"),
-        ("// fallback", "hunter2 {", "syntax error at line 1"),
         ("percent = 100", "percent = 101", "from 0 to 100"),
         ("\"rest\"", "\"stores\"", "duplicated"),
     ] {
@@ -238,6 +237,58 @@ async fn invalid_arguments_are_rejected() {
             "{error}"
         );
     }
+}
+
+#[tokio::test]
+async fn syntax_error_affects_only_its_group_and_fails_validation() {
+    let fleet = FleetGateway::start("hunter2 {").await;
+    assert_eq!(fleet.call("GetConfig", "other", &[STORE]).await.0, 200);
+    let (status, error) = fleet.call("GetConfig", "store", &[STORE]).await;
+    assert_eq!(status, 412);
+    assert!(fleet.has_edge("failed").await);
+
+    let file = fleet.gateway.directory().join("gateway.alloy");
+    fs::write(&file, fleet.config("")).unwrap();
+    let (status, output) = capture(corten().arg("validate").arg(file));
+    assert!(!status.success(), "{output}");
+    for text in [error, output, fleet.command("status").await.1] {
+        assert!(
+            text.contains("syntax error at line 1") && !text.contains("hunter2"),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn unhealthy_edge_is_listed_first_and_repaired_without_a_trial() {
+    let port = free_port();
+    let broken = pipeline(port, "a", &free_address().to_string());
+    let fleet = FleetGateway::start(&broken).await;
+    let edge = Gateway::start(&fleet.edge_config("first")).await;
+    eventually(async || push_line(port, 0).await).await;
+    eventually(async || fleet.has_edge("unhealthy").await).await;
+    fleet.call("GetConfig", "other", &[STORE]).await;
+    let (_, table) = fleet.command("status").await;
+    let first = table.lines().nth(1).unwrap();
+    assert!(
+        first.contains("unhealthy: remotecfg/loki.write.a") && table.contains("1 unhealthy"),
+        "{table}"
+    );
+
+    let (loki, backend) = Loki::start().await;
+    let line = format!("// corten:skip_trial = {}", Revision::new(&broken).hash);
+    fleet
+        .set_canary(&format!("{line}\n{}", pipeline(port, "a", &backend)))
+        .await;
+    edge.load(&fleet.edge_config("second")).await.unwrap();
+    for scope in ["", " --all"] {
+        let (status, output) = fleet
+            .command(&format!("wait stores next --timeout=1m{scope}"))
+            .await;
+        assert!(status == 0 && output.contains("trial skipped"), "{output}");
+    }
+    loki.until_lines(1).await;
+    eventually(async || fleet.has_edge("unverified").await).await;
 }
 
 #[tokio::test]

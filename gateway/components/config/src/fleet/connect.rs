@@ -82,6 +82,7 @@ pub(super) fn to_response(result: Result<Bytes, ConnectError>) -> HttpResponse {
                 401 => "unauthenticated",
                 403 => "permission_denied",
                 404 | 415 => "unimplemented",
+                412 => "failed_precondition",
                 413 | 429 => "resource_exhausted",
                 503 => "unavailable",
                 _ => "invalid_argument",

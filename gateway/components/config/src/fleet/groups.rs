@@ -14,9 +14,11 @@ use crate::remotecfg::{Revision, messages::GetConfigResponse};
 /// Replaces empty content, which a client would treat as no change.
 const NO_COMPONENTS: &str = "// This configuration is empty.\n";
 
+/// The share of canaries in a group that names none.
+const CANARY_PERCENT: f64 = 5.0;
+
 /// A set of edges and its configuration.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
 pub(super) struct GroupBlock {
     /// The name of the group.
     #[label]
@@ -44,21 +46,26 @@ struct CanaryBlock {
     /// The configuration of the canaries. If it is empty, the group has no canaries.
     #[attr]
     content: Secret,
+    /// The IDs of edges that are always canaries. A trailing `*` matches any suffix.
+    #[attr]
+    ids: Option<Vec<String>>,
     /// The share of edges that are canaries, from 0 to 100. They are chosen by a hash of their ID,
-    /// so a higher value only adds edges.
-    #[attr(default = 5.0)]
-    percent: f64,
-}
-
-impl GroupBlock {
-    fn check(&self) -> Result<(), ArgumentError> {
-        check_syntax(self.content.expose()).map_err(|error| ArgumentError::new("content", error))
-    }
+    /// so a higher value only adds edges. Defaults to 5, or to 0 if `ids` is set.
+    #[attr]
+    percent: Option<f64>,
 }
 
 impl CanaryBlock {
+    fn percent(&self) -> f64 {
+        self.percent.unwrap_or(if self.ids.is_some() {
+            0.0
+        } else {
+            CANARY_PERCENT
+        })
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
-        if !(0.0..=100.0).contains(&self.percent) {
+        if !(0.0..=100.0).contains(&self.percent()) {
             return Err(ArgumentError::new("percent", "must be from 0 to 100"));
         }
         Ok(())
@@ -90,6 +97,15 @@ pub fn check_syntax(text: &str) -> Result<(), String> {
     ))
 }
 
+/// The revision that edges receive for a group's content.
+pub fn served_revision(content: &str) -> Revision {
+    Revision::new(if content.is_empty() {
+        NO_COMPONENTS
+    } else {
+        content
+    })
+}
+
 /// A configuration that is ready to be sent.
 pub(super) struct ServedConfig {
     pub(super) hash: String,
@@ -99,14 +115,9 @@ pub(super) struct ServedConfig {
 
 impl ServedConfig {
     fn new(content: &str) -> Self {
-        let content = if content.is_empty() {
-            NO_COMPONENTS
-        } else {
-            content
-        };
-        let hash = Revision::new(content).hash;
+        let Revision { hash, text } = served_revision(content);
         let response = GetConfigResponse {
-            content: content.to_owned(),
+            content: text.to_string(),
             hash: hash.clone(),
             not_modified: false,
         };
@@ -117,14 +128,21 @@ impl ServedConfig {
     }
 }
 
+/// The canaries of a group, and their configuration.
+struct ServedCanary {
+    config: ServedConfig,
+    ids: NamePatterns,
+    percent: f64,
+}
+
 /// A group that is ready to be served.
 pub(super) struct FleetGroup {
     pub(super) name: String,
     attributes: BTreeMap<String, String>,
     tenants: Option<NamePatterns>,
-    stable: ServedConfig,
-    /// The canaries' configuration and their percentage.
-    canary: Option<(ServedConfig, f64)>,
+    /// The group's configuration, or why it is not served.
+    stable: Result<ServedConfig, String>,
+    canary: Option<ServedCanary>,
     /// Why the canaries' configuration is not served.
     pub(super) canary_error: Option<String>,
 }
@@ -140,10 +158,16 @@ impl FleetGroup {
         Self {
             attributes: block.attributes.clone(),
             tenants: block.tenants.clone().map(NamePatterns),
-            stable: ServedConfig::new(block.content.expose()),
+            stable: check_syntax(block.content.expose())
+                .map(|()| ServedConfig::new(block.content.expose()))
+                .map_err(|error| format!("the content of group {name:?} {error}")),
             canary: canary
                 .filter(|_| error.is_none())
-                .map(|canary| (ServedConfig::new(canary.content.expose()), canary.percent)),
+                .map(|canary| ServedCanary {
+                    config: ServedConfig::new(canary.content.expose()),
+                    ids: NamePatterns(canary.ids.clone().unwrap_or_default()),
+                    percent: canary.percent(),
+                }),
             canary_error: error.map(|error| {
                 format!("the canary of group {name:?} is not served, because it {error}")
             }),
@@ -161,11 +185,18 @@ impl FleetGroup {
                 .all(|(name, value)| attributes.get(name) == Some(value))
     }
 
-    /// The configuration of an edge, and whether the edge is a canary.
-    pub(super) fn config_of(&self, id: &str) -> (&ServedConfig, bool) {
-        match &self.canary {
-            Some((config, percent)) if percentile(id) < *percent => (config, true),
-            _ => (&self.stable, false),
+    pub(super) fn content_error(&self) -> Option<&str> {
+        self.stable.as_ref().err().map(String::as_str)
+    }
+
+    /// The configuration of an edge and whether the edge is a canary, or why it gets none.
+    pub(super) fn config_of(&self, id: &str) -> Result<(&ServedConfig, bool), &str> {
+        match (&self.canary, &self.stable) {
+            (Some(canary), _) if canary.ids.matches(id) || percentile(id) < canary.percent => {
+                Ok((&canary.config, true))
+            }
+            (_, Ok(stable)) => Ok((stable, false)),
+            (_, Err(error)) => Err(error),
         }
     }
 }
@@ -183,12 +214,16 @@ mod tests {
     use super::*;
 
     fn group(canary: &str, percent: u32) -> FleetGroup {
+        group_with(&format!("content = {canary:?}\npercent = {percent}"))
+    }
+
+    fn group_with(canary: &str) -> FleetGroup {
         FleetGroup::new(&GroupBlock {
             name: "stores".into(),
             content: "".into(),
             attributes: BTreeMap::new(),
             tenants: None,
-            canary: Some(decode(&format!("content = {canary:?}\npercent = {percent}")).unwrap()),
+            canary: Some(decode(canary).unwrap()),
         })
     }
 
@@ -196,7 +231,7 @@ mod tests {
     fn raising_the_percentage_only_adds_canaries() {
         let [none, few, more, all] = [0, 5, 20, 100].map(|percent| {
             let group = group("a { }", percent);
-            Vec::from_iter((0..2000).filter(|n| group.config_of(&format!("store-{n}")).1))
+            Vec::from_iter((0..2000).filter(|n| group.config_of(&format!("store-{n}")).unwrap().1))
         });
         assert_eq!((none.len(), all.len()), (0, 2000));
         assert!((70..130).contains(&few.len()), "{}", few.len());
@@ -206,10 +241,23 @@ mod tests {
     }
 
     #[test]
+    fn named_canaries_replace_only_the_default_percentage() {
+        let count = |arguments: &str| {
+            let group = group_with(&format!("content = \"a {{ }}\"\n{arguments}"));
+            (0..1000)
+                .filter(|n| group.config_of(&format!("store-{n}")).unwrap().1)
+                .count()
+        };
+        assert_eq!(count(r#"ids = ["store-3", "store-99*"]"#), 12);
+        assert_eq!(count(""), count("percent = 5"));
+        assert_eq!(count("ids = [\"store-3\"]\npercent = 5"), count("") + 1);
+    }
+
+    #[test]
     fn empty_or_invalid_canary_is_not_served() {
         for content in ["\n", "password hunter2 {"] {
             let group = group(content, 100);
-            let response = group.config_of("a").0.response.clone();
+            let response = group.config_of("a").unwrap().0.response.clone();
             assert_eq!(
                 GetConfigResponse::decode(response).unwrap().content,
                 NO_COMPONENTS

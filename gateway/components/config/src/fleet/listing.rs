@@ -1,6 +1,10 @@
 //! Merges the inventories of all nodes into one list of edges.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use engine::{
@@ -12,13 +16,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    EdgeStatus,
     groups::FleetGroup,
     inventory::{EdgeInventory, EdgeKey, EdgeRecord, now_milliseconds},
 };
-use crate::remotecfg::messages::RevisionVerdict;
 
 /// The edges in one response from a peer, which is limited to 4 MiB.
-const PAGE_EDGES: usize = 500;
+const PAGE_EDGES: usize = 400;
 
 /// The settings of a `fleet.server` component, apart from its listener.
 #[derive(Default)]
@@ -55,6 +59,31 @@ pub struct FleetListing {
 }
 
 impl FleetListing {
+    /// Counts the edges by group and running revision.
+    pub fn count_revisions(&self) -> Vec<RevisionCount> {
+        let mut counts = BTreeMap::<_, BTreeMap<&str, u64>>::new();
+        for edge in &self.edges {
+            let states = counts
+                .entry((&edge.group, &edge.running_revision))
+                .or_default();
+            *states.entry(edge.state()).or_default() += 1;
+        }
+        counts
+            .into_iter()
+            .map(|((group, revision), states)| RevisionCount {
+                group: group.clone(),
+                revision: revision.clone(),
+                edges: states.values().sum(),
+                states: Vec::from_iter(
+                    states
+                        .iter()
+                        .map(|(state, count)| format!("{count} {state}")),
+                )
+                .join(", "),
+            })
+            .collect()
+    }
+
     /// Why edges may be missing from the groups of the listed ones.
     pub fn warning(&self) -> Option<String> {
         let mut groups = self.edges.iter().map(|edge| edge.group.as_str());
@@ -78,99 +107,15 @@ impl FleetListing {
     }
 }
 
-/// One edge. Revisions are hashes, and are empty if they are unknown.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct EdgeStatus {
-    pub id: String,
-    pub name: String,
-    /// The tenants that its credentials name.
-    pub login: String,
-    /// Empty if no group matches.
+/// The edges of one group that run one revision.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RevisionCount {
     pub group: String,
-    pub is_canary: bool,
-    pub version: String,
-    /// The revision that this node serves to the edge.
-    pub assigned_revision: String,
-    /// The revision to which the verdict applies.
-    pub received_revision: String,
-    pub running_revision: String,
-    pub verdict: RevisionVerdict,
-    pub reason: String,
-    /// The time since its last request.
-    pub last_contact_seconds: u64,
-    /// Alloy reports neither its backlog nor its poll interval.
-    pub queued_items: Option<u64>,
-    pub poll_seconds: Option<u64>,
-    pub is_silent: bool,
-    /// Whether it has unregistered.
-    pub has_stopped: bool,
-}
-
-impl EdgeStatus {
-    fn new(key: EdgeKey, record: EdgeRecord, settings: &FleetSettings) -> Self {
-        let group = settings
-            .groups
-            .iter()
-            .find(|group| group.name == record.poll.group);
-        let assigned = group.map(|group| group.config_of(&key.id));
-        let (verdict, reason) = record.verdict();
-        let report = record.poll.report.as_ref();
-        Self {
-            is_canary: assigned.is_some_and(|(_, is_canary)| is_canary),
-            assigned_revision: assigned
-                .map(|(config, _)| config.hash.clone())
-                .unwrap_or_default(),
-            running_revision: match report {
-                Some(report) => report.running.clone(),
-                None if verdict == RevisionVerdict::Loaded => record.poll.received.clone(),
-                None => String::new(),
-            },
-            verdict,
-            reason: reason.to_owned(),
-            last_contact_seconds: record.age().as_secs(),
-            queued_items: report.map(|report| report.queued_items),
-            poll_seconds: report.map(|report| report.poll_seconds),
-            is_silent: !record.has_stopped && record.is_silent(settings.silent_after),
-            has_stopped: record.has_stopped,
-            id: key.id,
-            login: key.login,
-            name: record.name,
-            group: record.poll.group,
-            version: record.poll.version,
-            received_revision: record.poll.received,
-        }
-    }
-
-    /// One word for the edge's state, as in the `state` label.
-    pub fn state(&self) -> &'static str {
-        match self.verdict {
-            _ if self.has_stopped => "stopped",
-            _ if self.is_silent => "silent",
-            _ if self.group.is_empty() => "unmatched",
-            _ if self.received_revision != self.assigned_revision => "pending",
-            RevisionVerdict::Loaded | RevisionVerdict::Unreported => "unverified",
-            verdict => verdict.describe(),
-        }
-    }
-
-    /// The state and the verdict, with their reason.
-    pub fn describe(&self) -> String {
-        let verdict = if self.group.is_empty() {
-            "no group matches its login and attributes".to_owned()
-        } else if self.received_revision != self.assigned_revision {
-            format!("pending: has not fetched {}", self.assigned_revision)
-        } else if self.reason.is_empty() {
-            self.verdict.describe().to_owned()
-        } else {
-            format!("{}: {}", self.verdict.describe(), self.reason)
-        };
-        if self.has_stopped || self.is_silent {
-            format!("{}; {verdict}", self.state())
-        } else {
-            verdict
-        }
-    }
+    /// Empty if it is unknown.
+    pub revision: String,
+    pub edges: u64,
+    /// Such as `1 unhealthy, 7 verified`.
+    pub states: String,
 }
 
 /// Part of one node's inventory.
@@ -298,6 +243,30 @@ async fn merge_peer(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn edges_are_counted_by_running_revision() {
+        let edges = [("a", false), ("b", false), ("a", true), ("a", false)].map(
+            |(revision, is_unhealthy)| EdgeStatus {
+                group: "stores".into(),
+                running_revision: revision.into(),
+                is_unhealthy,
+                ..EdgeStatus::default()
+            },
+        );
+        let listing = FleetListing {
+            edges: edges.into(),
+            ..FleetListing::default()
+        };
+        let counts = listing.count_revisions();
+        let counts = counts
+            .iter()
+            .map(|count| (&*count.revision, count.edges, &*count.states));
+        assert_eq!(
+            Vec::from_iter(counts),
+            [("a", 3, "2 pending, 1 unhealthy"), ("b", 1, "1 pending")]
+        );
+    }
 
     #[test]
     fn only_a_truncated_group_has_a_warning() {

@@ -146,6 +146,12 @@ impl graph::Component for Component {
             silent_after: arguments.silent_after,
             expire_after: arguments.expire_after,
         };
+        // Only validation has no storage. A running gateway must go on serving the other groups.
+        if ctx.services().storage().is_none()
+            && let Some(error) = settings.groups.iter().find_map(FleetGroup::content_error)
+        {
+            return Err(error.to_owned().into());
+        }
         Ok(Self {
             http: arguments.http,
             settings: Arc::new(settings),
@@ -164,6 +170,14 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.state.settings.store(self.settings.clone());
+        for error in self
+            .settings
+            .groups
+            .iter()
+            .filter_map(FleetGroup::content_error)
+        {
+            tracing::error!(component = %self.ctx.id(), "edges keep their configuration, because {error}");
+        }
         let cluster = self.ctx.services().cluster();
         let _registration = cluster.register_handler(self.ctx.id(), self.state.clone());
         let service = FleetService {
@@ -232,6 +246,14 @@ impl Component {
                 "no login is configured, so every edge is refused; set auth, verify client \
                  certificates, or add logins to the tenancy block",
             );
+        }
+        if let Some(error) = self
+            .settings
+            .groups
+            .iter()
+            .find_map(FleetGroup::content_error)
+        {
+            return Some(error);
         }
         if listing.truncated_groups.iter().any(|name| !name.is_empty()) {
             return Some("a group is full, so some edges are not listed; raise max_edges");

@@ -28,7 +28,8 @@ const FIELDS_BYTES_MAX: usize = 256 << 10;
 
 /// The longest strings that the inventory keeps.
 const NAME_BYTES_MAX: usize = 256;
-const REASON_BYTES_MAX: usize = 1024;
+const REASON_BYTES_MAX: usize = 2048;
+const PROBLEM_BYTES_MAX: usize = 512;
 
 /// The request of any method, since their tags agree. The edge's configuration is never decoded.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -161,7 +162,10 @@ impl FleetService {
             );
             ConnectError(StatusCode::FORBIDDEN, message)
         })?;
-        let (config, _) = group.config_of(&key.id);
+        // Not a 5xx status, after which a load balancer might stop using this node for all groups.
+        let (config, _) = group
+            .config_of(&key.id)
+            .map_err(|error| ConnectError(StatusCode::PRECONDITION_FAILED, error.to_owned()))?;
         if request.hash_or_name != config.hash {
             return Ok(config.response.clone());
         }
@@ -207,6 +211,7 @@ fn add_poll(record: &mut EdgeRecord, request: &CollectorRequest) {
             offered: String::new(),
             reason: to_reason(&report.reason),
             running: to_name(&report.running),
+            problem: printable(&redact::text(&report.problem), PROBLEM_BYTES_MAX),
             ..*report
         });
         return;

@@ -50,6 +50,12 @@ pub struct EdgeReport {
     /// The poll interval.
     #[prost(uint64, tag = "6")]
     pub poll_seconds: u64,
+    /// The edge's worst current problem, if it has one.
+    #[prost(string, tag = "7")]
+    pub problem: String,
+    /// Whether that problem delays or loses data, unlike a warning or an operator's pause.
+    #[prost(bool, tag = "8")]
+    pub is_unhealthy: bool,
 }
 
 /// An edge's verdict on a revision.

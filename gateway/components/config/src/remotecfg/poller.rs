@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use engine::graph::{ComponentContext, ComponentError, Health};
+use engine::{
+    graph::{ComponentContext, ComponentError, Health},
+    services::{NodeProblem, ProblemSeverity},
+};
 use rand::Rng;
 use tokio::{
     sync::watch,
@@ -25,6 +28,9 @@ const JITTER: Duration = Duration::from_millis(100);
 
 /// Timeout for unregistering during shutdown.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The list of problems waits for a reload, which must not delay the poll that may bring a repair.
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The gateway's identity and poll interval.
 #[derive(Clone, Debug)]
@@ -51,6 +57,7 @@ pub(super) struct ConfigPoller {
     sent_status: Option<RemoteConfigStatus>,
     sent_revision: Option<Revision>,
     health_message: String,
+    worst_problem: Option<NodeProblem>,
 }
 
 impl ConfigPoller {
@@ -73,6 +80,7 @@ impl ConfigPoller {
             sent_status: None,
             sent_revision: None,
             health_message: String::new(),
+            worst_problem: None,
         }
     }
 
@@ -150,6 +158,8 @@ impl ConfigPoller {
 
     /// Sends a request with the current status.
     async fn get_config(&mut self) -> Result<GetConfigResponse, ComponentError> {
+        self.update_worst_problem().await;
+        let problem = self.worst_problem.as_ref();
         let rollout = self.status.borrow_and_update().clone();
         let status = api_status(&rollout);
         let running = rollout.running.as_ref();
@@ -171,6 +181,9 @@ impl ConfigPoller {
                     .unwrap_or_default(),
                 queued_items: self.queued_items(),
                 poll_seconds: self.identity.poll_frequency.as_secs(),
+                problem: problem.map(ToString::to_string).unwrap_or_default(),
+                is_unhealthy: problem
+                    .is_some_and(|problem| problem.severity >= ProblemSeverity::Retrying),
             }),
         };
 
@@ -180,6 +193,17 @@ impl ConfigPoller {
         self.sent_status = Some(status);
         self.sent_revision = rollout.running;
         Ok(response)
+    }
+
+    /// Skips this block's own problems, which are the verdict and earlier failed polls.
+    async fn update_worst_problem(&mut self) {
+        let listed = timeout(PROBLEMS_TIMEOUT, self.ctx.services().problems().list()).await;
+        if let Ok(problems) = listed {
+            self.worst_problem = problems.into_iter().find(|problem| {
+                problem.severity != ProblemSeverity::Starting
+                    && problem.id.component.as_deref() != Some(&**self.ctx.id())
+            });
+        }
     }
 
     fn queued_items(&self) -> u64 {
