@@ -66,6 +66,9 @@ pub struct App {
     sources: ReadSources,
     ready: AtomicBool,
     started: tokio::time::Instant,
+    /// The unset variables of a Collector configuration. The conversion has replaced them, so the
+    /// graph does not show which components depend on them.
+    unset_in_conversion: Mutex<Option<String>>,
     /// Serialises loads. It is true once shutdown has begun, because a load would restart the
     /// graph.
     stopped: tokio::sync::Mutex<bool>,
@@ -107,6 +110,7 @@ impl App {
             sources,
             ready,
             started: tokio::time::Instant::now(),
+            unset_in_conversion: Mutex::default(),
             stopped,
             stopping: CancellationToken::new(),
             components_stopped: tokio::sync::Mutex::default(),
@@ -317,6 +321,10 @@ impl App {
             diagnostics.sort();
             LoadError::Wrong(source_map::relocate(&diagnostics))
         })?;
+        *self.unset_in_conversion.lock() = files
+            .iter()
+            .find_map(source_map::unset_variables)
+            .map(str::to_owned);
         log_reload(&loaded, "configuration loaded");
         self.warn_about_orphans().await;
         Ok(hash_files(&files))

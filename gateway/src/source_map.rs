@@ -10,16 +10,30 @@ use sha2::{Digest, Sha256};
 use syntax::{Diagnostic, Diagnostics, Position, SourceFile, Span};
 
 const HEADER: &str = "// Converted from documents with the SHA-256 ";
+const UNSET_VARIABLES: &str = "// Unset variables: ";
 
-/// Returns the converted file with a first line that identifies its documents.
-pub(crate) fn add_header(converted: &SourceFile, documents: &[SourceFile]) -> SourceFile {
+/// Returns the converted file with a first line that identifies its documents, and a second one with
+/// their unset variables.
+pub(crate) fn add_header(
+    converted: &SourceFile,
+    documents: &[SourceFile],
+    unset_variables: &[String],
+) -> SourceFile {
     let mut hash = Sha256::new();
     for document in documents {
         hash.update(document.text());
     }
+    let unset = match unset_variables {
+        [] => String::new(),
+        names => format!("{UNSET_VARIABLES}{}", names.join(", ").escape_debug()),
+    };
     SourceFile::new(
         converted.name(),
-        format!("{HEADER}{:x}\n\n{}", hash.finalize(), converted.text()),
+        format!(
+            "{HEADER}{:x}\n{unset}\n{}",
+            hash.finalize(),
+            converted.text()
+        ),
     )
 }
 
@@ -30,6 +44,13 @@ pub(crate) fn identity(file: &SourceFile) -> &str {
     } else {
         file.text()
     }
+}
+
+/// Returns the names of the variables that were unset when the file was converted.
+pub(crate) fn unset_variables(file: &SourceFile) -> Option<&str> {
+    is_converted(file)
+        .then(|| file.line_text(2))?
+        .strip_prefix(UNSET_VARIABLES)
 }
 
 fn is_converted(file: &SourceFile) -> bool {

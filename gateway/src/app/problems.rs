@@ -166,7 +166,12 @@ impl App {
             {
                 let names = Vec::from_iter(self.graph_of(id).unset_variables(id).await);
                 problem.message += &match names.as_slice() {
-                    [] => continue,
+                    [] => match &*self.unset_in_conversion.lock() {
+                        Some(names) => format!(
+                            "; the configuration refers to unset environment variables: {names}"
+                        ),
+                        None => continue,
+                    },
                     [name] => format!("; the environment variable {name} is not set"),
                     names => format!(
                         "; the environment variables {} are not set",

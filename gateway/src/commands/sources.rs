@@ -189,7 +189,11 @@ impl ConfigSources {
             _ => "--config",
         };
         let converted = accept_conversion(&conversion, name, options, report)?;
-        let mut files = vec![source_map::add_header(&converted, &documents)];
+        let mut files = vec![source_map::add_header(
+            &converted,
+            &documents,
+            &conversion.unset_variables,
+        )];
 
         let may_be_missing = options.bypass_conversion_errors
             || matches!(self.missing_values, MissingValues::Unknown);

@@ -96,6 +96,8 @@ pub struct ConversionResult {
     pub diagnostics: Vec<Diagnostic>,
     /// The configurations to load alongside the text.
     pub alloy_engines: Vec<AlloyEngine>,
+    /// The variables that were resolved, but had no value and no default.
+    pub unset_variables: Vec<String>,
 }
 
 impl ConversionResult {
@@ -270,6 +272,7 @@ fn failed_conversion(line: Option<usize>, reason: String) -> ConversionResult {
         text: None,
         diagnostics: report.finish(),
         alloy_engines: Vec::new(),
+        unset_variables: Vec::new(),
     }
 }
 
@@ -303,5 +306,6 @@ fn finish_with_origins(
         text: printed.ok().filter(|_| !critical),
         diagnostics,
         alloy_engines: Vec::new(),
+        unset_variables: Vec::new(),
     }
 }

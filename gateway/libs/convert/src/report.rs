@@ -1,6 +1,6 @@
 //! Conversion diagnostics.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use crate::yaml::{MapEntry, ReadFlag};
 
@@ -58,6 +58,7 @@ impl fmt::Display for Diagnostic {
 #[derive(Debug, Default)]
 pub(crate) struct ConversionReport {
     diagnostics: Vec<Diagnostic>,
+    pub(crate) unset_variables: BTreeSet<String>,
     /// The keys that must be read before the conversion ends, with their lines.
     expected_reads: Vec<(String, usize, ReadFlag)>,
 }

@@ -45,6 +45,7 @@ pub fn convert_merged(
         Ok(root) => {
             let (converter, body) = super::convert_with(&root, &gates, options.providers, exists);
             ConversionResult {
+                unset_variables: converter.report.unset_variables.iter().cloned().collect(),
                 alloy_engines: converter.alloy_engines.unwrap_or_default(),
                 ..finish_with_origins(converter.report, &body, &|line| {
                     options.providers.and(locate(line))
