@@ -277,6 +277,50 @@ async fn resumed_node_acknowledges_samples_only_after_it_has_rejoined() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_node_hands_off_its_backlog_unless_a_timeout_is_zero() {
+    let stop_with = async |flags: &[&str], hands_off: bool| {
+        let (backend, address) = OrderedBackend::start().await;
+        let ports = ports::free(4).unwrap();
+        let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
+        let cluster = TestCluster::new(2, CONFIGURATION);
+        let mut nodes = start_nodes(&cluster, &ports, address, flags).await;
+        let start = jiff::Timestamp::now().as_millisecond() - 600_000;
+        let send_round = async |round: i64| {
+            until("the round is accepted", async || {
+                send(ports[0], start + 15_000 * round).await == [204; 2]
+            })
+            .await;
+        };
+
+        until("both nodes own series", async || {
+            nodes[0].metric("corten_cluster_ring_members").await == 2.0
+        })
+        .await;
+        send_round(0).await;
+        assert!(nodes[1].process.terminate(TIMEOUT).await.unwrap().success());
+        let output = nodes[1].output();
+        assert_eq!(
+            output.contains("no data remains queued"),
+            hands_off,
+            "{flags:?}: {output}"
+        );
+        if hands_off {
+            send_round(1).await;
+            backend.0.lock().is_up = true;
+            until("the backend has stored every item", async || {
+                backend.items() == 2 * SERIES * 2
+            })
+            .await;
+        }
+    };
+    tokio::join!(
+        Box::pin(stop_with(&[], true)),
+        Box::pin(stop_with(&["--cluster.handoff-timeout=0s"], false)),
+        Box::pin(stop_with(&["--storage.drain-timeout=0s"], false)),
+    );
+}
+
 /// Long tests, which `make long-tests` runs.
 mod nightly {
     use super::*;

@@ -153,3 +153,43 @@ async fn survivor_refuses_only_metrics_until_the_others_are_forgotten() {
         200
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn minority_discards_only_the_failed_scrapes_of_clustered_targets() {
+    let closed = ports::free(1).unwrap()[0];
+    let scrapers = [("shared", true), ("own", false)].map(|(name, is_clustered)| {
+        format!(
+            r#"prometheus.scrape "{name}" {{
+                targets = [{{"__address__" = "{closed}", "kind" = "{name}_target"}}]
+                scrape_interval = "500ms"
+                scrape_timeout = "500ms"
+                forward_to = [prometheus.echo.out.receiver]
+                clustering {{ enabled = {is_clustered} }}
+            }}
+            "#
+        )
+    });
+    let cluster = TestCluster::new(3, &(scrapers.concat() + "prometheus.echo \"out\" { }\n"));
+    let mut nodes = cluster.start(&[]).await;
+    until_active(&nodes).await;
+    for node in &mut nodes[1..] {
+        node.process.kill().await.unwrap();
+    }
+    until_active(&nodes[..1]).await;
+
+    let samples = |kind: &str| nodes[0].output().matches(kind).count();
+    let until_more_samples = async |kind: &str| {
+        let before = samples(kind);
+        until("failed scrapes are forwarded", async || {
+            samples(kind) >= before + 20
+        })
+        .await;
+    };
+    until_more_samples("own_target").await;
+    let before = samples("shared_target");
+    until_more_samples("own_target").await;
+    assert_eq!(samples("shared_target"), before);
+
+    command(&nodes[0], &["cluster", "forget"]).await.unwrap();
+    until_more_samples("shared_target").await;
+}

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
@@ -317,12 +318,20 @@ impl<W: Scraper> ScrapeLoops<W> {
         }
         self.statuses.set_elsewhere(others);
 
+        let is_replaced = self
+            .ctx
+            .services()
+            .cluster()
+            .may_be_replaced_since(Instant::now());
         for (hash, running) in &mut self.running {
             let wanted = self.wanted.get(hash);
             if !wanted.is_some_and(|wanted| running.is(wanted)) {
                 running.released.cancel();
                 running.lease.get_or_insert_with(|| previous.clone());
                 match wanted {
+                    // The majority scrapes this target already. A request that was lost in the
+                    // partition would delay the handover on all nodes until its timeout.
+                    Some(wanted) if is_replaced && !wanted.is_owned => running.aborted.cancel(),
                     Some(wanted) => drop(running.work.send_replace(wanted.work.clone())),
                     // Late staleness markers could end the series of a successor with the same labels.
                     None => running.aborted.cancel(),
