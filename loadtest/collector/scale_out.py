@@ -21,7 +21,15 @@ from clients import connect_grpc, connect_http
 from cluster import Node, read_metric, run_cluster
 from measurement import Backend, read_cpu_seconds
 from systems import System, find_free_port, format_block
-from workloads import REMOTE_WRITE, SDK_HISTOGRAMS, SDK_LOGS, SDK_SPANS, SENDERS, WORKLOADS, Workload
+from workloads import (
+    REMOTE_WRITE,
+    SDK_HISTOGRAMS,
+    SDK_LOGS,
+    SDK_SPANS,
+    SENDERS,
+    WORKLOADS,
+    Workload,
+)
 
 CLIENTS_PER_NODE = 10
 IDLE_SECONDS = 3
