@@ -10,6 +10,7 @@ mod arrivals;
 mod batch_record;
 mod bisect;
 mod blocked_queues;
+mod capacity;
 pub mod classify;
 mod consumer;
 mod dead_letter;

@@ -24,6 +24,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::{
+    capacity::CapacityMeter,
     order::PairOrder,
     parking::{FIRST_PARKED, ParkedQueues},
     payload_format::{OvertakePolicy, PayloadFormat},
@@ -64,8 +65,10 @@ pub(super) struct QueuePair {
     pub(super) component: Arc<str>,
     pub(super) key: QueueKey,
     payload_format: PayloadFormat,
-    /// `None` for the default. Every idle tenant has a pair, so rare fields are boxed.
-    limits: Option<Box<wal::QueueLimits>>,
+    /// Whether a full queue drops its oldest records.
+    evicts: bool,
+    /// Sets the size limit, if one is configured.
+    pub(super) meter: Option<Arc<CapacityMeter>>,
     catch_up: CatchUp,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
@@ -158,7 +161,10 @@ impl QueuePair {
         opened: Arc<OpenedQueues>,
         charge: QueueCharge,
     ) -> Result<Self, wal::Error> {
-        let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
+        // Until it is converted, the size would refuse or evict data that fits.
+        let limits = settings
+            .map(|settings| settings.limits_with_size(None))
+            .unwrap_or_default();
         let open = |location| open_queue(wal, component, key, location, limits);
         let first = open(QueueLocation::First)?;
         let name = key.queue_name(component, QueueLocation::Second);
@@ -182,7 +188,8 @@ impl QueuePair {
             component: component.clone(),
             key: key.clone(),
             payload_format,
-            limits: (limits != wal::QueueLimits::default()).then(|| Box::new(limits)),
+            evicts: limits.policy == wal::Policy::DropOldest,
+            meter: settings.and_then(CapacityMeter::new),
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             end_at_open: first.end(),
             charge,
@@ -200,8 +207,9 @@ impl QueuePair {
         })
     }
 
-    fn limits(&self) -> wal::QueueLimits {
-        self.limits.as_deref().copied().unwrap_or_default()
+    /// The current limits, for a queue that joins the first one.
+    fn limits(&self) -> Result<wal::QueueLimits, wal::Error> {
+        Ok(self.state.lock().first.stats()?.limits)
     }
 
     /// Makes this pair wait until `predecessor` is empty, if the payload format is ordered.
@@ -242,8 +250,8 @@ impl QueuePair {
             self.open_parked(wal, FIRST_PARKED)?;
         }
 
-        let limits = if self.evicts() {
-            self.limits()
+        let limits = if self.evicts {
+            self.limits()?
         } else {
             wal::QueueLimits::default()
         };
@@ -258,15 +266,11 @@ impl QueuePair {
     /// The handle through which data is parked. Unless the queue makes space by evicting, no limit
     /// applies: the data is in the WAL already, and would block the queue that it has to leave.
     pub(super) fn for_parking(&self, queue: wal::Queue) -> wal::Queue {
-        if self.evicts() {
+        if self.evicts {
             queue.for_transfer()
         } else {
             queue.unlimited()
         }
-    }
-
-    fn evicts(&self) -> bool {
-        self.limits().policy == wal::Policy::DropOldest
     }
 
     /// Whether the WAL may have parked data that is not indexed. An earlier instance of the component
@@ -434,7 +438,7 @@ impl QueuePair {
                 &self.component,
                 &self.key,
                 QueueLocation::Second,
-                self.limits(),
+                self.limits()?,
             )?);
         }
         let mut state = self.state.lock();

@@ -25,6 +25,7 @@ use super::{
     arrivals::DeliveryCounter,
     bisect::budget::HalvingBudget,
     blocked_queues::BlockedQueues,
+    capacity::CapacityMeter,
     consumer::{
         QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
         merged_request, request_limits::RequestLimits, request_sender::RequestSender,
@@ -78,6 +79,8 @@ pub struct QueueSender {
     /// Notified when a queue is opened.
     opened: Arc<OpenedQueues>,
     open_permits: Semaphore,
+    /// The meter of all queues, if they share one size.
+    shared_meter: Option<Arc<CapacityMeter>>,
     blocked_queues: Arc<BlockedQueues>,
 }
 
@@ -104,7 +107,9 @@ impl QueueSender {
         let queues = Mutex::default();
         let opened = Arc::default();
         let blocked_queues = Arc::default();
+        let meter = settings.queue.as_ref().and_then(CapacityMeter::new);
         Self {
+            shared_meter: meter.filter(|meter| meter.is_shared()),
             ctx,
             name: name.into(),
             family,
@@ -370,7 +375,11 @@ impl QueueSender {
             )
         };
         let pair = wal::spawn_blocking(open).await;
-        let pair = Arc::new(pair.unwrap_or(Err(wal::Error::Closed))?);
+        let mut pair = pair.unwrap_or(Err(wal::Error::Closed))?;
+        if self.shared_meter.is_some() && pair.component == self.name() {
+            pair.meter.clone_from(&self.shared_meter);
+        }
+        let pair = Arc::new(pair);
         for (_, queue) in pair.queues() {
             self.ctx
                 .services()
@@ -378,13 +387,19 @@ impl QueueSender {
                 .attach_queue(&pair_key.1.tenant, &queue);
         }
 
-        let mut queues = self.queues.lock();
-        if let Some(pair) = queues.get(&pair_key) {
-            // A concurrent request opened it first. Both pairs refer to the same queues.
-            return Ok(pair.clone());
+        // A concurrent request may have opened it first. Both pairs then refer to the same queues.
+        let pair = self
+            .queues
+            .lock()
+            .entry(pair_key.clone())
+            .or_insert_with(|| {
+                self.opened.push(pair_key);
+                pair
+            })
+            .clone();
+        if let Some(meter) = &pair.meter {
+            Box::pin(meter.attach(self.ctx.services().wal(), &pair)).await;
         }
-        queues.insert(pair_key.clone(), pair.clone());
-        self.opened.push(pair_key);
         Ok(pair)
     }
 
@@ -510,6 +525,9 @@ impl QueueSender {
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let pair = self.admit_pair(key).await?;
+        if let Some(meter) = &pair.meter {
+            Box::pin(meter.prepare(&pair, &record)).await;
+        }
         let mut staged = StagedWrites::append(pair.intake(), record);
         if let Some(settings) = &self.settings.queue {
             staged.blocks_on_overflow = settings.block_on_overflow;

@@ -66,8 +66,13 @@ impl Default for QueueSettings {
 }
 
 impl QueueSettings {
-    /// The corresponding limits of a WAL queue.
+    /// The smallest limits of a WAL queue. Its [meter](super::capacity) raises the size.
     pub(super) fn limits(&self) -> wal::QueueLimits {
+        self.limits_with_size(Some(self.size.amount()))
+    }
+
+    /// The limits of a WAL queue, with a size in the WAL's records, items or bytes.
+    pub(super) fn limits_with_size(&self, size: Option<u64>) -> wal::QueueLimits {
         let mut limits = wal::QueueLimits {
             bytes: self.budget.bytes,
             age: self.budget.age,
@@ -79,10 +84,10 @@ impl QueueSettings {
         };
         match self.size {
             QueueSize::Unbounded => {}
-            QueueSize::Requests(records) => limits.records = Some(records),
-            QueueSize::Items(items) => limits.items = Some(items),
-            QueueSize::Bytes(bytes) => {
-                limits.bytes = Some(limits.bytes.map_or(bytes, |budget| budget.min(bytes)));
+            QueueSize::Requests(_) => limits.records = size,
+            QueueSize::Items(_) => limits.items = size,
+            QueueSize::Bytes(_) | QueueSize::LineBytes(_) => {
+                limits.bytes = limits.bytes.into_iter().chain(size).min();
             }
         }
         limits
@@ -111,17 +116,31 @@ pub enum CatchUp {
     InOrder,
 }
 
-/// The size limit of a queue, in the unit of one of the Collector's three sizers.
+/// The size limit of a queue, in a unit of Alloy or the Collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueSize {
     /// Limited only by the queue's share of the WAL.
     Unbounded,
-    /// Accepted requests.
+    /// Requests. Behind a batch processor, each counts as its fraction of a batch.
     Requests(u64),
     /// Log records, data points or spans.
     Items(u64),
-    /// Bytes as stored.
+    /// The bytes of requests: uncompressed or as stored, whichever is less.
     Bytes(u64),
+    /// The bytes of Loki lines and their structured metadata.
+    LineBytes(u64),
+}
+
+impl QueueSize {
+    pub(super) fn amount(self) -> u64 {
+        match self {
+            Self::Unbounded => u64::MAX,
+            Self::Requests(amount)
+            | Self::Items(amount)
+            | Self::Bytes(amount)
+            | Self::LineBytes(amount) => amount,
+        }
+    }
 }
 
 /// The retry policy: exponential backoff with jitter.

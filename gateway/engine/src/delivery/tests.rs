@@ -1,6 +1,7 @@
 //! Tests of delivery from the intake to a mock backend, on a real WAL.
 
 mod backends;
+mod capacity;
 pub(super) mod clock;
 mod idle;
 mod latency;

@@ -42,18 +42,17 @@ pub fn outage_tolerance(
             .shared_log()
             .get()
             .and_then(|log| log.retention(destination));
-        let sizes = [limits.queue.bytes, limits.queue.records, limits.queue.items];
         let mut total = QueueGrowth::default();
         for growth in queues
             .iter()
             .filter(|_| retention.is_none())
             .filter_map(|account| QueueGrowth::measure(services, account))
         {
-            add(growth.seconds_until(sizes), "queue size");
+            add(growth.seconds_until(growth.limits), "queue size");
             total.add(&growth);
         }
         if limits.queue.policy == wal::Policy::DropOldest {
-            add(total.seconds_until(sizes), "queue size");
+            add(total.seconds_until(total.limits), "queue size");
         }
         add(total.seconds_until([share, None, None]), "WAL share");
 
@@ -150,11 +149,12 @@ fn largest_share(services: &Services) -> Option<u64> {
     Some(free?.saturating_add(pending) / (2 * destinations) * (destinations + 1))
 }
 
-/// The size and the ingest rate of queues, each in bytes, records and items.
+/// The size, the ingest rate and the limits of queues, each in bytes, records and items.
 #[derive(Default)]
 struct QueueGrowth {
     pending: [f64; 3],
     per_second: [f64; 3],
+    limits: [Option<u64>; 3],
 }
 
 impl QueueGrowth {
@@ -170,7 +170,9 @@ impl QueueGrowth {
 
         let sample = queue.size_sample();
         let scale = backlog.speed.accepted_items / sample.items.max(1) as f64;
+        let limits = queue.stats().ok()?.limits;
         Some(Self {
+            limits: [limits.bytes, limits.records, limits.items],
             pending: [backlog.bytes, backlog.records, backlog.items].map(|amount| amount as f64),
             per_second: [sample.bytes, sample.records, sample.items]
                 .map(|amount| amount as f64 * scale),
@@ -178,6 +180,7 @@ impl QueueGrowth {
     }
 
     fn add(&mut self, other: &Self) {
+        self.limits = self.limits.max(other.limits);
         self.pending = std::array::from_fn(|unit| self.pending[unit] + other.pending[unit]);
         self.per_second =
             std::array::from_fn(|unit| self.per_second[unit] + other.per_second[unit]);

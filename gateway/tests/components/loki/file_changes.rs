@@ -114,8 +114,9 @@ impl AgentHost {
                     batch_wait = "20ms"
                     min_backoff_period = "50ms"
                     max_backoff_period = "100ms"
+                    batch_size = "350B"
                     queue_config {{
-                        capacity = "1KiB"
+                        capacity = "350B"
                         block_on_overflow = false
                     }}
                 }}

@@ -357,7 +357,8 @@ async fn dropped_entries_start_at_zero_and_include_a_full_queue() {
     strict.set(ResponseMode::Strict);
     let (busy, second) = Loki::start().await;
     busy.set(ResponseMode::Busy);
-    let small = "queue_config {\n capacity = \"1B\"\n block_on_overflow = false\n }";
+    let small =
+        "batch_size = \"1B\"\nqueue_config {\n capacity = \"1B\"\n block_on_overflow = false\n }";
     let endpoints = write(&first, "") + &write(&second, small);
     let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
     let expect = async |host: &str, reason: &str, entries: u64| {

@@ -86,7 +86,9 @@ pub struct QueueConfig {
     /// If another destination queues the same lines, they are dropped for this endpoint instead.
     #[attr(default = true)]
     pub block_on_overflow: bool,
-    /// Maximum size of each tenant's queue. By default, only the WAL's budget limits it.
+    /// Maximum size of the queued lines and their structured metadata, per tenant and shard. As in
+    /// Alloy, it is at least `batch_size`, and excludes the batches that are being filled and sent. By
+    /// default, only the WAL's budget limits the queue.
     #[attr]
     pub capacity: Option<ByteSize>,
     /// How long queued lines are still sent at shutdown. The longest `drain_timeout` in the
@@ -169,7 +171,13 @@ impl EndpointBlock {
     pub(super) fn settings(&self) -> DeliverySettings {
         let queue = &self.queue_config;
         let size = queue.capacity.map_or(QueueSize::Unbounded, |capacity| {
-            QueueSize::Bytes(capacity.0)
+            // Each of Alloy's shards queues at least one batch, fills another and sends a third.
+            let batch = self.batch_size.0;
+            let shard = capacity
+                .0
+                .max(batch)
+                .saturating_add(batch.saturating_mul(2));
+            QueueSize::LineBytes(shard.saturating_mul(queue.min_shards.max(1)))
         });
         let wait = u64::try_from(self.batch_wait.as_millis()).unwrap_or(u64::MAX);
         DeliverySettings {
@@ -246,5 +254,20 @@ mod tests {
             decode_arguments(&format!("{endpoint}\nwal {{ drain_timeout = \"2s\" }}")).unwrap();
         assert_eq!(both.drain_timeout(), Some(Duration::from_secs(9)));
         assert_eq!(decode_arguments("").unwrap().drain_timeout(), None);
+    }
+
+    #[test]
+    fn capacity_applies_to_each_shard() {
+        for (capacity, shards, mebibytes) in [("10MiB", 4, 48), ("1KiB", 1, 3)] {
+            let queue = format!("capacity = {capacity:?}\nmin_shards = {shards}");
+            let text = format!(
+                "endpoint {{\nurl = \"http://loki/push\"\nqueue_config {{\n{queue}\n}}\n}}"
+            );
+            let settings = decode_arguments(&text).unwrap().endpoints[0].settings();
+            assert_eq!(
+                settings.queue.unwrap().size,
+                QueueSize::LineBytes(mebibytes << 20)
+            );
+        }
     }
 }

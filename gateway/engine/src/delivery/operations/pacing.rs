@@ -73,16 +73,26 @@ impl QueueAdmin {
 
         let (_, key) = crate::batch::QueueKey::parse(target.name())?;
         let is_shared = limits.policy == wal::Policy::DropOldest;
-        let mut allowance =
-            StepAllowance(sizes.map(|size| size.map_or(u64::MAX, |size| size.div_ceil(2))));
         let selector = QueueSelector {
             component: Some(destination.to_owned()),
             ..QueueSelector::default()
         };
-        for queue in self.list(&selector) {
-            if queue.destination == destination && (is_shared || queue.key == key) {
-                allowance.deduct([queue.stats.records, queue.stats.items, queue.stats.bytes]);
-            }
+        let mut queues = self.list(&selector);
+        queues.retain(|queue| queue.destination == destination && (is_shared || queue.key == key));
+        // An open queue has its size in the units of the WAL, which is larger behind a batch processor.
+        let sizes = queues.iter().fold(sizes, |[records, items, bytes], queue| {
+            let own = queue.stats.limits;
+            [
+                records.max(own.records),
+                items.max(own.items),
+                bytes.max(own.bytes),
+            ]
+        });
+
+        let mut allowance =
+            StepAllowance(sizes.map(|size| size.map_or(u64::MAX, |size| size.div_ceil(2))));
+        for queue in queues {
+            allowance.deduct([queue.stats.records, queue.stats.items, queue.stats.bytes]);
         }
         Some(allowance)
     }

@@ -213,6 +213,7 @@ pub(super) const HTTP_CLIENT: &[FieldMapping] = &[
 pub(super) const QUEUE: &[FieldMapping] = &[
     boolean("enabled").default("true"),
     number("num_consumers").default("10"),
+    // An omitted size is unlimited, which holds at least what the Collector's default does.
     number("queue_size").default("1000"),
     boolean("block_on_overflow"),
     text("sizer").default("requests"),

@@ -72,7 +72,8 @@ pub struct SendingQueue {
     #[attr(default = false)]
     pub blocking: bool,
     /// The unit of `queue_size`: `requests`, `items` (log records, data points or spans) or
-    /// `bytes`.
+    /// `bytes`. Behind `otelcol.processor.batch`, a request counts as its fraction of a batch, at most
+    /// one, and the batch that is being filled does not count.
     #[attr(default = "requests")]
     pub sizer: QueueSizeUnit,
     /// Whether to respond to the client only after the backend responds. Equivalent to
@@ -98,7 +99,7 @@ pub enum QueueSizeUnit {
     /// Log records, data points or spans.
     #[keyword("items")]
     Items,
-    /// Stored bytes.
+    /// The bytes of requests.
     #[keyword("bytes")]
     Bytes,
 }
