@@ -5,6 +5,7 @@ mod backend;
 mod balancing;
 mod grpc;
 mod http;
+mod resend;
 mod secure;
 
 use std::sync::Arc;

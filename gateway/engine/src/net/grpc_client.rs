@@ -18,6 +18,7 @@ use http::{
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
+use transport::unprocessed::{RESENDS_MAX, is_unprocessed};
 
 use super::{
     client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
@@ -32,10 +33,6 @@ use crate::{batch::Codec, boxed};
 /// The accepted response encodings. Go servers respond in the request's encoding regardless of this
 /// list.
 const CODECS: &str = "identity,gzip,zstd,snappy,deflate";
-
-/// Attempts to start a call on a connection that turns out to be closing. This only applies to
-/// calls of which nothing was sent, so it is not a retry.
-const UNSENT_RETRIES_MAX: usize = 3;
 
 /// Backoff between connection attempts with `wait_for_ready`.
 const READY_BACKOFF: Duration = Duration::from_millis(200);
@@ -159,20 +156,18 @@ impl GrpcChannel {
         call: OutgoingCall,
         features: &mut Option<ReceiverFeatures>,
     ) -> Result<Bytes, CallError> {
-        let mut request = self.request(call)?;
-        let mut retries = 0;
+        let request = self.request(call)?;
+        let mut resends = 0;
         let (response, lease, attempt, _registered) = loop {
             let mut lease = self.lease().await?;
             let attempt = lease.failures.attempt();
             let registered = lease.registry.register(&request.body().0);
-            match lease.sender.try_send_request(request).await {
+            let sent = lease.sender.try_send_request(request.clone()).await;
+            match sent.map_err(|error| error.into_error()) {
                 Ok(response) => break (response, lease, attempt, registered),
-                Err(mut error) => match error.take_message() {
-                    Some(unsent) if retries < UNSENT_RETRIES_MAX => request = unsent,
-                    _ => return Err(CallError::connection_lost(error.into_error())),
-                },
+                Err(error) if is_unprocessed(&error) && resends < RESENDS_MAX => resends += 1,
+                Err(error) => return Err(CallError::connection_lost(error)),
             }
-            retries += 1;
         };
 
         *features = ReceiverFeatures::parse(response.headers());
@@ -261,7 +256,7 @@ fn decompress_message(message: grpc::GrpcMessage, encoding: Option<HeaderValue>)
 }
 
 /// A request body: the five-byte prefix and the message, as one frame.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct GrpcRequestBody(BufferChain);
 
 impl GrpcRequestBody {

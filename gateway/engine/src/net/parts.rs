@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 const SHARED_MIN: usize = 8 << 10;
 
 /// A sequence of buffers that is read as one.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct BufferChain {
     /// The buffers, none of which is empty.
     parts: VecDeque<Bytes>,

@@ -120,8 +120,8 @@ impl PooledClient {
     }
 
     /// Sends a request and returns the response with its body unread. The caller must limit time
-    /// and body size. The request is only resent if it failed on a reused connection and resending
-    /// is safe.
+    /// and body size. The request is only resent if the server did not process it, or if it failed on a
+    /// reused connection and resending is safe.
     ///
     /// # Errors
     /// If there is no response.

@@ -12,6 +12,7 @@ mod pool;
 pub mod proxy;
 pub mod resolver;
 pub mod tls;
+pub mod unprocessed;
 pub mod upload;
 pub mod url;
 

@@ -43,6 +43,7 @@ use super::{
     client::{ClientSettings, HEADER_BYTES_MAX, NoResponseError},
     dial::{Dialer, format_error_chain},
     failures::{FailureCounter, is_server_specific},
+    unprocessed::{RESENDS_MAX, is_unprocessed},
     url::{strip_brackets, without_default_port},
 };
 
@@ -177,12 +178,12 @@ pub struct PooledBody {
 /// A request that got no response.
 struct SendError {
     cause: NoResponseError,
-    /// The request, if none of it was sent.
-    unsent: Option<Request<Full<Bytes>>>,
+    /// Whether none of the request was sent.
+    is_unsent: bool,
     /// Whether the response may never have started.
     is_lost: bool,
-    /// Whether the server refused the stream without processing it.
-    is_refused: bool,
+    /// Whether the server did not process the HTTP/2 stream.
+    is_unprocessed: bool,
 }
 
 /// The bytes of a response that are received before the caller reads them.
@@ -250,25 +251,29 @@ impl ConnectionPool {
         *request.uri_mut() = without_default_port(request.uri());
         let origin = HostOrigin::from_uri(request.uri())?;
         let host = self.host(&origin);
-        let copy = request.clone();
 
-        let connection = self.connection(&origin, &host, None).await?;
-        let was_used = connection.state().has_responded.load(Ordering::Relaxed);
-        let failure = match self.exchange(&host, connection, request).await {
-            Ok(response) => return Ok(response),
-            Err(failure) => failure,
-        };
+        let mut opened_after = None;
+        let mut resends = 0;
+        loop {
+            let connection = self.connection(&origin, &host, opened_after).await?;
+            let opened = connection.state().opened;
+            let was_used = connection.state().has_responded.load(Ordering::Relaxed);
+            let failure = match self.exchange(&host, connection, request.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(failure) => failure,
+            };
 
-        let may_repeat = failure.is_refused || (failure.is_lost && is_repeatable(&copy));
-        request = match failure.unsent.or(may_repeat.then_some(copy)) {
-            Some(retry) if was_used => retry,
-            _ => return Err(failure.cause),
-        };
-        // Other idle connections may be dead too, so use a new one.
-        let now = Some(Instant::now());
-        let connection = self.connection(&origin, &host, now).await?;
-        let result = self.exchange(&host, connection, request).await;
-        result.map_err(|failure| failure.cause)
+            let may_repeat = failure.is_unsent || failure.is_lost && is_repeatable(&request);
+            opened_after = if failure.is_unprocessed && resends < RESENDS_MAX {
+                Some(opened)
+            } else if may_repeat && was_used && resends == 0 {
+                // Other idle connections may be dead too, so use a new one.
+                Some(Instant::now())
+            } else {
+                return Err(failure.cause);
+            };
+            resends += 1;
+        }
     }
 
     fn host(&self, origin: &HostOrigin) -> Arc<PooledHost> {
@@ -350,12 +355,14 @@ impl ConnectionPool {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<PooledBody>, SendError> {
         let state = connection.state().clone();
+        let is_plaintext = request.uri().scheme() == Some(&Scheme::HTTP);
+        let is_http2 = matches!(connection, CheckedOutConnection::Multiplexed(_));
+        let failed = |error| SendError::new(error, is_plaintext, is_http2);
         match connection {
             CheckedOutConnection::Exclusive(mut connection) => {
-                let absolute_uri = request.uri().clone();
                 set_request_target(&mut request, state.is_proxied);
                 let response = connection.sender.try_send_request(request).await;
-                let response = response.map_err(|error| SendError::new(error, absolute_uri))?;
+                let response = response.map_err(failed)?;
                 state.record_status(response.status());
                 let shared = self.shared.clone();
                 let host = host.clone();
@@ -370,11 +377,10 @@ impl ConnectionPool {
                 Ok(response.map(PooledBody::from))
             }
             CheckedOutConnection::Multiplexed(mut connection) => {
-                let absolute_uri = request.uri().clone();
                 let attempt = state.failures.attempt();
                 let response = connection.sender.try_send_request(request).await;
                 attempt.complete();
-                let response = response.map_err(|error| SendError::new(error, absolute_uri))?;
+                let response = response.map_err(failed)?;
                 state.record_status(response.status());
                 Ok(response.map(|inner| PooledBody {
                     inner,
@@ -708,19 +714,14 @@ fn set_request_target(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
 }
 
 impl SendError {
-    fn new(mut error: TrySendError<Request<Full<Bytes>>>, uri: Uri) -> Self {
-        let is_plaintext = uri.scheme() == Some(&Scheme::HTTP);
-        let unsent = error.take_message().map(|mut request| {
-            *request.uri_mut() = uri;
-            request
-        });
-
+    fn new(
+        mut error: TrySendError<Request<Full<Bytes>>>,
+        is_plaintext: bool,
+        is_http2: bool,
+    ) -> Self {
+        let is_unsent = error.take_message().is_some();
         let error = error.into_error();
-        let reason = std::error::Error::source(&error)
-            .and_then(|cause| cause.downcast_ref::<h2::Error>())
-            .and_then(h2::Error::reason);
         let is_lost = !error.is_parse() && !error.is_user();
-        let is_refused = reason == Some(h2::Reason::REFUSED_STREAM);
 
         // This error means that the server responded in another protocol. hyper has no predicate for
         // it.
@@ -732,9 +733,9 @@ impl SendError {
             ""
         };
         Self {
-            unsent,
+            is_unsent,
             is_lost,
-            is_refused,
+            is_unprocessed: is_http2 && is_unprocessed(&error),
             cause: NoResponseError::Connection {
                 source: Arc::new(error),
                 advice,
