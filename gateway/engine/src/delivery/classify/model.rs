@@ -50,7 +50,8 @@ pub(super) enum ErrorMeaning {
     Busy,
     /// Some streams are over their rate limit. The others are stored.
     Throttled,
-    /// New streams or series are over a limit, with this reason in the ledger. Known ones are stored.
+    /// New streams, new series or a usage group are over a limit, with this reason in the ledger. The
+    /// other data is stored.
     Limited(&'static str),
     /// Part of the request may be stored, and a retry can store the rest.
     Interrupted,

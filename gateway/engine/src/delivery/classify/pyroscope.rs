@@ -33,6 +33,11 @@ pub(super) static MODEL: BackendModel = BackendModel {
             Limited("series_limit"),
             &["active series limit exceeded"],
         ),
+        rule(
+            &[422, 429, 500],
+            Limited("usage_group_limit"),
+            &["reached for usage group"],
+        ),
         rule(&[429, 500], Busy, &["resource_exhausted: "]),
         rule(&[500], Interrupted, &["push series with index"]).when(has_retryable_failure),
         // These two are found before any profile is stored.

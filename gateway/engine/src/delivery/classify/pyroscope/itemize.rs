@@ -168,8 +168,9 @@ fn collect_outcomes(
     DeliveryVerdict::Itemized(Box::new(outcomes))
 }
 
-/// The verdict if the failed profiles are unknown. The series limit admits the known series at every
-/// attempt, so the request is kept as partly stored. Any other failure may admit none, and is retried.
+/// The verdict if the failed profiles are unknown. A limit on series or on a usage group admits the
+/// other profiles at every attempt, so the request is kept as partly stored. Any other failure may
+/// admit none, and is retried.
 fn without_resending(verdict: DeliveryVerdict) -> DeliveryVerdict {
     let Some(RetryCause::Limited(reason)) = verdict.retry_cause() else {
         return verdict;
