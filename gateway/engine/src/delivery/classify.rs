@@ -35,7 +35,7 @@ use rejections::{RejectionCause, ValidItemsOutcome, without_label_values};
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// How much of a response is searched for rejected items. Loki names each line that it rejects.
-const ERROR_BYTES_MAX: usize = 64 << 10;
+pub(super) const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Phrases with which gRPC servers in Go, C++, Java, .NET and Rust, HTTP servers in Go, and vendors
 /// report an oversized message under a status that has other meanings too.
@@ -307,6 +307,8 @@ fn http_error_message(headers: &HeaderMap, body: &[u8]) -> String {
     let decoded = match content_type(headers) {
         "application/x-protobuf" | "application/octet-stream" => status::Status::decode(body).ok(),
         "application/json" => status::Status::decode_json(body).ok(),
+        // Loki's OTLP endpoint can label a status as text. No text starts with the tag of its message.
+        _ if body.starts_with(b"\x12") => status::Status::decode(body).ok(),
         _ => None,
     };
     match decoded {

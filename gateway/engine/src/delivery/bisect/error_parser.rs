@@ -4,9 +4,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use protos::{Signal, Span, loki};
+use protos::{LogRecord, Signal, Span, loki};
 
-use crate::delivery::{classify::rejections::look_up, payload_format::PayloadFormat};
+use super::loki_line::{LokiLine, NamedStream};
+use crate::delivery::{
+    classify::{ERROR_BYTES_MAX, rejections::look_up},
+    payload_format::PayloadFormat,
+};
 
 /// The conditions that an error message states about the rejected items.
 #[derive(Debug, Default, PartialEq)]
@@ -15,7 +19,7 @@ pub struct RejectionRules<'w> {
 }
 
 /// A condition that holds for a rejected item.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 enum RejectionRule<'w> {
     /// Tempo: the trace ID is not 16 bytes long, or is zero.
     TraceId,
@@ -28,11 +32,15 @@ enum RejectionRule<'w> {
     /// Loki: the line is newer than this Unix second.
     After(u64),
     /// Loki: the line is in this stream and this second.
-    At(&'w str, u64),
+    At(NamedStream<'w>, u64),
     /// Loki: the line is in this stream and older than this second.
-    Behind(&'w str, u64),
+    Behind(NamedStream<'w>, u64),
     /// Loki: the line is in this stream.
-    Stream(&'w str),
+    Stream(NamedStream<'w>),
+    /// Loki: the line is in this stream, and has more bytes of structured metadata than this.
+    MetadataBytes(NamedStream<'w>, usize),
+    /// Loki: the line is in this stream, and has more pairs of structured metadata than this.
+    MetadataPairs(NamedStream<'w>, usize),
 }
 
 impl<'w> RejectionRules<'w> {
@@ -53,6 +61,7 @@ impl<'w> RejectionRules<'w> {
             Signal::Metrics => {}
         }
 
+        rules.dedup();
         Self { rules }
     }
 
@@ -87,21 +96,19 @@ impl<'w> RejectionRules<'w> {
             }
             PayloadFormat::Loki => {
                 for stream in loki::streams(body) {
-                    let has_labels = |labels: &str| stream.labels() == labels.as_bytes();
                     for entry in stream.entries() {
-                        let time = u64::try_from(entry.timestamp_nanoseconds()).unwrap_or(0);
-                        let second = time / 1_000_000_000;
-                        record_match(any(&|rule| match rule {
-                            RejectionRule::Longer(bytes) => entry.line().len() as u64 > *bytes,
-                            RejectionRule::Before(bound) => second < *bound,
-                            RejectionRule::After(bound) => second > *bound,
-                            RejectionRule::At(labels, at) => second == *at && has_labels(labels),
-                            RejectionRule::Behind(labels, bound) => {
-                                second < *bound && has_labels(labels)
-                            }
-                            RejectionRule::Stream(labels) => has_labels(labels),
-                            _ => false,
-                        }));
+                        record_match(self.matches_line(LokiLine::Push(stream, entry)));
+                    }
+                }
+            }
+            PayloadFormat::Otlp(Signal::Logs) => {
+                for resource in protos::resources(body) {
+                    for scope in resource.scopes() {
+                        for record in scope.entries().map(LogRecord::new) {
+                            record_match(
+                                self.matches_line(LokiLine::Otlp(resource, scope, record)),
+                            );
+                        }
                     }
                 }
             }
@@ -112,6 +119,26 @@ impl<'w> RejectionRules<'w> {
         }
 
         items
+    }
+
+    fn matches_line(&self, line: LokiLine<'_>) -> bool {
+        let second = line.second();
+        let is_before = |bound: u64| second.is_some_and(|second| second < bound);
+        self.rules.iter().any(|rule| match rule {
+            RejectionRule::Longer(bytes) => line.length() > *bytes,
+            RejectionRule::Before(bound) => is_before(*bound),
+            RejectionRule::After(bound) => second > Some(*bound),
+            RejectionRule::At(stream, at) => second == Some(*at) && line.may_be_in(stream),
+            RejectionRule::Behind(stream, bound) => is_before(*bound) && line.may_be_in(stream),
+            RejectionRule::Stream(stream) => line.may_be_in(stream),
+            RejectionRule::MetadataBytes(stream, bytes) => {
+                line.may_be_in(stream) && line.metadata_sizes(stream).iter().sum::<usize>() > *bytes
+            }
+            RejectionRule::MetadataPairs(stream, pairs) => {
+                line.may_be_in(stream) && line.metadata_sizes(stream).len() > *pairs
+            }
+            RejectionRule::TraceId | RejectionRule::SpanId => false,
+        })
     }
 }
 
@@ -144,11 +171,26 @@ pub fn split_by_reason(signal: Signal, message: &str) -> Vec<(Option<&'static st
     found
 }
 
-/// Whether a message of Loki accounts for all rejected lines. The distributor lists all its errors,
-/// but an ingester's error replaces them and is about one stream. A long message may be truncated.
-pub(crate) fn names_every_line(message: &str) -> bool {
-    const COMPLETE_BYTES_MAX: usize = 4000;
-    message.len() <= COMPLETE_BYTES_MAX && !message.contains("entry too far behind")
+/// The least number of lines that a message of Loki rejects, if it accounts for all `lines` of the
+/// request. The distributor lists all its errors, but an ingester's error replaces them and is about
+/// one stream. A long message may be truncated.
+pub(crate) fn count_named_lines(message: &str, lines: u64) -> Option<u64> {
+    if message.len() >= ERROR_BYTES_MAX {
+        return None;
+    }
+    if message.contains("entry too far behind") {
+        let (_, totals) = message.split_once("total ignored: ")?;
+        let (ignored, _) = totals.split_once(&format!(" out of {lines} for stream"))?;
+        return ignored.parse().ok();
+    }
+    let counts = split_at_matches(message, LIKE).filter_map(|(before, _)| {
+        before
+            .rsplit(|character: char| !character.is_ascii_digit())
+            .next()?
+            .parse::<u64>()
+            .ok()
+    });
+    Some(counts.fold(0, u64::saturating_add))
 }
 
 /// Whether an ID has the wrong length or is zero.
@@ -162,7 +204,7 @@ fn parse_loki_rules<'w>(message: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
     // The quoted labels of a stream precede its error.
     let stream_labels = |before: &'w str| {
         let (_, labels) = before.trim_end().rsplit_once("stream '")?;
-        labels.strip_suffix('\'')
+        labels.strip_suffix('\'').map(NamedStream::new)
     };
     let oldest_acceptable = |after: &'w str| {
         let (_, time) = after.split_once("oldest acceptable timestamp is: ")?;
@@ -182,7 +224,10 @@ fn parse_loki_rules<'w>(message: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
     for (_, after) in split_at_matches(message, "entry too far behind, ") {
         let labels = after.split_once("for stream: ").map(|(_, labels)| labels);
         let behind = labels.zip(oldest_acceptable(after));
-        rules.extend(behind.map(|(labels, time)| RejectionRule::Behind(labels.trim(), time)));
+        rules
+            .extend(behind.map(|(labels, time)| {
+                RejectionRule::Behind(NamedStream::new(labels.trim()), time)
+            }));
     }
 
     for text in ["max entry size '", "Max entry size '"] {
@@ -193,6 +238,22 @@ fn parse_loki_rules<'w>(message: &'w str, rules: &mut Vec<RejectionRule<'w>>) {
                 .and_then(|bytes| bytes.parse().ok());
             rules.extend(bytes.map(RejectionRule::Longer));
         }
+    }
+
+    let metadata_limits = |text| {
+        split_at_matches(message, text).filter_map(move |(before, after)| {
+            let (_, limit) = after.split_once("limit: '")?;
+            stream_labels(before).zip(limit.split('\'').next()?.parse::<usize>().ok())
+        })
+    };
+    for (stream, bytes) in metadata_limits("has structured metadata too large") {
+        rules.push(RejectionRule::MetadataBytes(stream, bytes));
+    }
+    for (stream, pairs) in metadata_limits("has too many structured metadata labels") {
+        rules.push(RejectionRule::MetadataPairs(stream, pairs));
+    }
+    for (before, _) in split_at_matches(message, "includes structured metadata, but") {
+        rules.extend(stream_labels(before).map(|stream| RejectionRule::MetadataPairs(stream, 0)));
     }
 
     for text in [
@@ -353,5 +414,78 @@ mod tests {
                 "{message}"
             );
         }
+    }
+
+    #[test]
+    fn finds_otlp_records_named_by_loki() {
+        use serde_json::json;
+
+        let text = |key: &str, value: &str| json!({"key": key, "value": {"stringValue": value}});
+        let day = |day: u64| (day * 86_400_000_000_000).to_string();
+        let request = json!({"resourceLogs": [
+            {
+                "resource": {"attributes": [text("service.name", "a")]},
+                "scopeLogs": [{"logRecords": [
+                    {"timeUnixNano": day(1), "body": {"stringValue": "four"}},
+                    {"timeUnixNano": day(9), "body": {"stringValue": "longer"}},
+                    {"attributes": [text("stack", "12345")], "severityText": "x"},
+                ]}],
+            },
+            {
+                "resource": {"attributes": [text("k8s.pod.name", "p")]},
+                "scopeLogs": [{"logRecords": [
+                    {"observedTimeUnixNano": day(2)},
+                    {"body": {"kvlistValue": {"values": [text("a", "b")]}}},
+                ]}],
+            },
+        ]});
+        let budget = protos::Budget::for_bodies(1 << 20);
+        let translated =
+            protos::json::translate(Signal::Logs, request.to_string().as_bytes(), &budget);
+        let body = Bytes::copy_from_slice(&translated.unwrap().body);
+
+        let service = r#"stream '{service_name="a"}'"#;
+        let pod = r#"stream '{k8s_pod_name="p", service_name="unknown_service"}'"#;
+        let oldest = "oldest acceptable timestamp is: 1970-01-04T00:00:00Z";
+        for (stream, error, expected) in [
+            (service, "max entry size '4' bytes exceeded", &[1, 4][..]),
+            (
+                service,
+                &format!("has timestamp too old: 1970-01-02T00:00:00Z, {oldest}"),
+                &[0, 3],
+            ),
+            (service, "has timestamp too new: 1970-01-10T00:00:00Z", &[1]),
+            (
+                service,
+                "has structured metadata too large: '24' bytes, limit: '23' bytes.",
+                &[2],
+            ),
+            (
+                service,
+                "has too many structured metadata labels: '2', limit: '1'.",
+                &[2],
+            ),
+            (pod, "has label value too long: 'p'", &[3, 4]),
+        ] {
+            let format = PayloadFormat::Otlp(Signal::Logs);
+            let message = format!("{stream} {error}");
+            assert_eq!(
+                RejectionRules::read(format, &message).matching_items(format, &body),
+                expected,
+                "{message}"
+            );
+        }
+    }
+
+    #[test]
+    fn counts_lines_only_if_the_message_covers_the_request() {
+        let behind = "entry too far behind, total ignored: 2 out of 50 for stream: {}";
+        assert_eq!(count_named_lines(behind, 50), Some(2));
+        assert_eq!(count_named_lines(behind, 51), None);
+        assert_eq!(
+            count_named_lines("12 errors like: a; 3 errors like: b", 50),
+            Some(15)
+        );
+        assert_eq!(count_named_lines(&"x".repeat(ERROR_BYTES_MAX), 50), None);
     }
 }

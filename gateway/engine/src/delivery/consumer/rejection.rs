@@ -1,10 +1,12 @@
 //! Makes dead letters of rejected items, and saves the valid items of their request.
 
+use protos::Signal;
+
 use super::{halving::SecondHalf, merged_request::MergedRequest, request_sender::RequestSender};
 use crate::delivery::{
-    PayloadFormat, Rejection,
+    Rejection,
     bisect::{
-        error_parser::{names_every_line, split_by_reason},
+        error_parser::{count_named_lines, split_by_reason},
         progress::RequestProgress,
         sub_request::{SendState, SubRequest},
     },
@@ -25,9 +27,15 @@ impl RequestSender {
         progress: &mut RequestProgress,
         sub: SubRequest,
     ) {
-        if self.payload_format == PayloadFormat::Loki && names_every_line(&rejection.full_message) {
+        if self.payload_format.signal() == Signal::Logs
+            && let Some(lines) = count_named_lines(&rejection.full_message, sub.items())
+        {
             let mut named = progress.clone();
-            if self.remove_named(rejection, request, &mut named, &mut sub.clone()) {
+            let mut stored = sub.clone();
+            // A rejected line that is not found must not count as delivered.
+            if self.remove_named(rejection, request, &mut named, &mut stored)
+                && sub.items() - stored.items() >= lines
+            {
                 *progress = named;
                 return;
             }
