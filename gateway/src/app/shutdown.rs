@@ -111,9 +111,7 @@ impl App {
         self.services.tenants().seal();
         self.services.remote_graph().close().await;
         self.services.listeners().close();
-        let drain_max = drain_max
-            .filter(|_| !self.services.cluster().active_peers().is_empty())
-            .unwrap_or(Duration::MAX);
+        let drain_max = drain_max.unwrap_or(Duration::MAX);
         tokio::join!(
             self.engine.stop_draining_at_most(drain_max),
             self.remote.stop_draining_at_most(drain_max)

@@ -16,7 +16,7 @@ use super::{
 pub(super) const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
 
 /// With fewer voters, a partition is a tie, in which both sides accept samples.
-const VOTERS_MIN: usize = 3;
+pub(super) const VOTERS_MIN: usize = 3;
 
 /// The part of its cluster that a node is in contact with. The numbers are gossiped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]

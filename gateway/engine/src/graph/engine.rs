@@ -250,16 +250,16 @@ impl Engine {
         self.stop_draining_at_most(Duration::MAX).await;
     }
 
-    /// Like [`Engine::stop`], with an upper limit on the drain timeout.
+    /// Like [`Engine::stop`], with an upper limit on the drain timeout for as long as another
+    /// cluster member stays.
     #[boxed]
     pub async fn stop_draining_at_most(&self, drain_max: Duration) {
-        let timeout = self.drain_timeout.min(drain_max);
         // Sources still write to the shared log after its block has stopped.
         let _shared_log = self.services.shared_log().get();
         let started_at = Instant::now();
         self.services.shutdown().begin(DrainLimits {
             started_at,
-            timeout,
+            timeout: self.limit_drain_timeout(drain_max),
             stall_timeout: self.stall_timeout,
         });
         let EngineState {
@@ -283,7 +283,7 @@ impl Engine {
                 if removed.contains(&id) {
                     self.flush_removed(&id).await;
                 }
-                self.drain(&id, started_at, timeout).await;
+                self.drain(&id, started_at, drain_max).await;
                 node.stop(self.stop_deadline).await;
                 drop(turn);
             });
@@ -291,6 +291,14 @@ impl Engine {
 
         self.leaving.close();
         self.leaving.wait().await;
+    }
+
+    fn limit_drain_timeout(&self, drain_max: Duration) -> Duration {
+        if drain_max < self.drain_timeout && !self.services.cluster().active_peers().is_empty() {
+            drain_max
+        } else {
+            self.drain_timeout
+        }
     }
 
     async fn flush_removed(&self, component: &str) {
@@ -301,16 +309,15 @@ impl Engine {
     }
 
     /// Waits until a component's queues are empty, apart from paused ones, or its drain timeout ends.
-    async fn drain(&self, component: &str, started_at: Instant, timeout: Duration) {
-        let (timeout, stall_timeout) = match self.services.shutdown().timeout_of(component) {
-            Some(timeout) => (timeout, None),
-            None => (timeout, self.stall_timeout),
-        };
+    async fn drain(&self, component: &str, started_at: Instant, drain_max: Duration) {
+        let own_timeout = self.services.shutdown().timeout_of(component);
+        let timeout = || own_timeout.unwrap_or_else(|| self.limit_drain_timeout(drain_max));
+        let stall_timeout = self.stall_timeout.filter(|_| own_timeout.is_none());
         let paused = self.services.ledger().paused_queues();
         let mut lowest_pending = u64::MAX;
         let mut progressed_at = Instant::now();
 
-        while started_at.elapsed() < timeout {
+        while started_at.elapsed() < timeout() {
             let queues = pending_queues(&self.services, component).into_iter();
             let running =
                 queues.filter(|(destination, _)| paused.find_pause(destination).is_none());

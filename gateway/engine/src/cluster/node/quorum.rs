@@ -1,21 +1,27 @@
 //! Exposes the quorum to components, and lets an operator restore it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::ClusterNode;
 use crate::{
     batch::MemoryReservation,
     boxed,
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest, Quorum, roster::Roster},
+    cluster::{
+        PeerAck, PeerFuture, PeerHandler, PeerRequest, Quorum,
+        roster::{Roster, VOTERS_MIN},
+    },
 };
 
 /// No component has this ID.
 pub(super) const FORGET_HANDLER: &str = "forget missing members";
+
+/// How soon a node that is cut off detects that it is in a minority.
+const PARTITION_DETECTION: Duration = Duration::from_secs(4);
 
 /// The result of [`ClusterNode::forget_missing`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +57,18 @@ impl ClusterNode {
             roster.was_in_minority_since(start)
                 || roster.known_members() > 1 && !node.stall_gate.is_open()
         })
+    }
+
+    /// Waits until this node would have detected a partition that began before `start`, unless that
+    /// takes longer than `limit`. A change of the ring ends the wait, so that it delays no handover.
+    #[boxed]
+    pub async fn wait_for_partition_detection(&self, start: Instant, limit: Duration) {
+        let delay = ring::scale_timeout(PARTITION_DETECTION);
+        let mut owners = self.owners();
+        let is_agreed = owners.borrow_and_update().is_agreed();
+        if is_agreed && delay < limit && self.known_members() >= VOTERS_MIN {
+            let _ = timeout_at(start + delay, owners.changed()).await;
+        }
     }
 
     /// The number of members that are running or may return, including this node.

@@ -92,6 +92,7 @@ pub struct ScrapeCollector {
     pub(super) is_forwarded: bool,
     /// Whether the current scrape has failed, and neither `up` nor staleness markers are forwarded.
     pub(super) is_discarded: bool,
+    pub(super) failure: Option<SharedFailure>,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -117,6 +118,14 @@ pub struct ScrapeCollector {
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: StartTimestamps,
+}
+
+/// A failed scrape of a target that other cluster members can take over.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SharedFailure {
+    pub(super) started: tokio::time::Instant,
+    /// Whether the scrape before it succeeded.
+    pub(super) was_up: bool,
 }
 
 /// Statistics of one scrape.
@@ -167,6 +176,7 @@ impl ScrapeCollector {
             is_up: false,
             is_forwarded: false,
             is_discarded: false,
+            failure: None,
             scrape: 0,
             good: 0,
             time: 0,

@@ -35,7 +35,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeCounts, ScrapeReport},
+    collect::{
+        CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeCounts, ScrapeReport, SharedFailure,
+    },
     exchange::ScrapeClient,
     failures::FailureLog,
     limits::{ExceededLimit, ScrapeError},
@@ -199,11 +201,9 @@ impl JobContext {
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
         let result = result.and_then(|()| collector.succeed());
-        // The failure may be this node's own, and would displace the majority's successful scrape.
-        collector.is_discarded = result.is_err()
-            && self.is_sharded
-            && !target.is_host_local()
-            && self.ctx.services().cluster().may_be_replaced_since(started);
+        let is_shared = self.is_sharded && !target.is_host_local();
+        collector.failure =
+            (result.is_err() && is_shared).then_some(SharedFailure { started, was_up });
 
         let counts = self.add_report(target, collector, &result, started.elapsed());
         self.metrics.count(&counts, result.as_ref().err());
@@ -315,6 +315,8 @@ impl Scraper for JobContext {
         collector: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> u64 {
+        self.discard_if_cut_off(collector, target.interval, stop)
+            .await;
         let routing = self.routing_of(target, key);
         self.deliver(collector, routing, target.interval, stop)
             .await

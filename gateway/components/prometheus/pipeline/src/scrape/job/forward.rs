@@ -76,6 +76,24 @@ impl JobContext {
         Ok(())
     }
 
+    /// The failed scrape of a node that is cut off would displace the majority's successful one.
+    pub(super) async fn discard_if_cut_off(
+        &self,
+        collector: &mut ScrapeCollector,
+        interval: Duration,
+        stop: &CancellationToken,
+    ) {
+        let Some(failure) = collector.failure.take() else {
+            return;
+        };
+        let cluster = self.ctx.services().cluster();
+        if failure.was_up && !cluster.may_be_replaced_since(failure.started) {
+            let detection = cluster.wait_for_partition_detection(failure.started, interval);
+            stop.run_until_cancelled(detection).await;
+        }
+        collector.is_discarded = cluster.may_be_replaced_since(failure.started);
+    }
+
     /// Forwards and finishes a scrape, and returns its size in bytes.
     pub(super) async fn deliver(
         &self,
