@@ -129,7 +129,7 @@ pub(crate) struct QueueProgress {
     pub(crate) ledger: QueueLedger,
     /// The totals below the cursor, per stream.
     pub(crate) below: Vec<(u32, Counts)>,
-    /// Records acknowledged above the cursor; written only at a clean shutdown. The field is last
+    /// Records acknowledged above the cursor; written at shutdown or on request. The field is last
     /// and optional, so versions that do not know it ignore it and redeliver those records.
     pub(crate) acked: Vec<AckedRange>,
 }

@@ -14,6 +14,9 @@ use crate::index::tail::TailCache;
 use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
 use crate::options::QueueLimits;
 
+/// Limits the size of the progress, which is written with every commit.
+const SAVED_RANGES_MAX: usize = 256;
+
 #[derive(Debug)]
 pub(crate) struct QueueState {
     pub(crate) name: Arc<str>,
@@ -52,9 +55,11 @@ pub(crate) struct QueueState {
     /// Stored bytes delivered since the WAL was opened.
     pub(crate) delivered_bytes: u64,
     pub(crate) window: AckWindow,
-    /// Records that were acknowledged above the cursor before a clean restart, in order. They are
+    /// Records that were acknowledged above the cursor before a restart, in order. They are
     /// acknowledged again when the reader reaches them, without being dispatched.
     acked_before: Vec<AckedRange>,
+    /// The acknowledgements above the cursor that are written with the progress.
+    saved_acks: Box<[AckedRange]>,
     pub(crate) tail: TailCache,
     /// The persisted ledger, which covers the records below the cursor.
     pub(crate) persisted_ledger: QueueLedger,
@@ -88,6 +93,7 @@ impl QueueState {
             delivered_bytes: 0,
             window: AckWindow::default(),
             acked_before: Vec::new(),
+            saved_acks: Box::default(),
             tail,
             persisted_ledger: QueueLedger::default(),
             live_ledger: QueueLedger::default(),
@@ -106,6 +112,7 @@ impl QueueState {
     pub(crate) fn restore(&mut self, progress: QueueProgress) {
         // Sequences beyond the end of the WAL were lost to corruption and may be assigned again.
         let end = self.next;
+        self.saved_acks = Box::default();
         self.acked_before = progress.acked;
         self.acked_before.retain(|range| range.last < end);
 
@@ -162,6 +169,7 @@ impl QueueState {
     /// from disk.
     pub(crate) fn release_buffers(&mut self) -> usize {
         self.window.shrink_to_fit();
+        self.saved_acks = Box::default();
         let freed = self.tail.turn_off();
         self.tail.turn_on(self.next);
         freed
@@ -239,7 +247,7 @@ impl QueueState {
         bytes
     }
 
-    /// The outcome with which a record was acknowledged before a clean restart, if it was.
+    /// The outcome with which a record was acknowledged before a restart, if it was.
     pub(crate) fn acked_before(&self, sequence: u64) -> Option<&AckedRange> {
         let ranges = &self.acked_before;
         let range = ranges.get(ranges.partition_point(|range| range.last < sequence))?;
@@ -262,11 +270,24 @@ impl QueueState {
         ranges
     }
 
+    /// Adds the current acknowledgements above the cursor to the progress. Returns whether there are any.
+    pub(crate) fn save_acks(&mut self) -> bool {
+        let mut ranges = self.acked_ranges();
+        if ranges.len() > SAVED_RANGES_MAX {
+            ranges.sort_by_key(|range| std::cmp::Reverse(range.last - range.first));
+            ranges.truncate(SAVED_RANGES_MAX);
+            ranges.sort_by_key(|range| range.first);
+        }
+        self.saved_acks = ranges.into();
+        !self.saved_acks.is_empty()
+    }
+
     pub(crate) fn progress(&self) -> QueueProgress {
+        let passed = self.saved_acks.partition_point(|range| range.last < self.cursor());
         QueueProgress {
             cursor: self.cursor(),
             dispatched: self.dispatched,
-            acked: Vec::new(),
+            acked: self.saved_acks[passed..].to_vec(),
             ledger: self.persisted_ledger.clone(),
             below: self
                 .cursors

@@ -1,8 +1,8 @@
 //! A queue's dispatched records that its cursor has not passed, in order.
 //!
 //! A destination may acknowledge them in any order, and the cursor stays before the first that is
-//! unacknowledged. Acknowledgements above the cursor are persisted at a clean shutdown, as
-//! [`AckedRange`]s. After a crash those records are delivered again.
+//! unacknowledged. Acknowledgements above the cursor are persisted at a clean shutdown and on
+//! request, as [`AckedRange`]s. After a crash the other records are delivered again.
 
 use std::collections::VecDeque;
 

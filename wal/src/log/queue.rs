@@ -276,6 +276,17 @@ impl Queue {
         was_pending
     }
 
+    /// Persists the acknowledgements that are ahead of the oldest pending record, shortly after the
+    /// call. Otherwise a crash dispatches those records again. It takes time proportional to their number.
+    pub fn save_acks(&self) {
+        let mut index = self.shared.index();
+        if index.queues.get_mut(&self.id).is_some_and(|queue| queue.save_acks()) {
+            index.dirty.insert(self.id);
+            drop(index);
+            self.shared.schedule_progress_write();
+        }
+    }
+
     /// Changes the queue's limits. Records that are already queued are not affected.
     pub fn set_limits(&self, limits: QueueLimits) -> Result<(), Error> {
         let mut index = self.shared.index();
