@@ -283,7 +283,9 @@ impl QueueState {
     }
 
     pub(crate) fn progress(&self) -> QueueProgress {
-        let passed = self.saved_acks.partition_point(|range| range.last < self.cursor());
+        let passed = self
+            .saved_acks
+            .partition_point(|range| range.last < self.cursor());
         QueueProgress {
             cursor: self.cursor(),
             dispatched: self.dispatched,

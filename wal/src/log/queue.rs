@@ -280,7 +280,11 @@ impl Queue {
     /// call. Otherwise a crash dispatches those records again. It takes time proportional to their number.
     pub fn save_acks(&self) {
         let mut index = self.shared.index();
-        if index.queues.get_mut(&self.id).is_some_and(|queue| queue.save_acks()) {
+        if index
+            .queues
+            .get_mut(&self.id)
+            .is_some_and(|queue| queue.save_acks())
+        {
             index.dirty.insert(self.id);
             drop(index);
             self.shared.schedule_progress_write();

@@ -88,7 +88,7 @@ pub struct MemoryPlan {
 
     /// All open queues.
     pub open_queues: u64,
-    /// One queue's requests in flight, after decompression.
+    /// One queue's requests in flight, and separately those that one destination has read ahead.
     pub queue_requests: u64,
     /// The merged requests of one destination's many tenants.
     pub merged_requests: u64,

@@ -1,9 +1,10 @@
 //! Delivers one queue, which holds one signal of one tenant for one destination.
 //!
-//! After a failure the consumer drops the request bodies from memory and keeps only each request's
-//! bounds and progress. After the backoff it reads them from the WAL again and retries, first one
-//! request and then more. An outage therefore costs no memory, and a recovering backend is not
-//! flooded. If the failures continue, [probes](probe) check whether the data is the cause.
+//! A failed request waits in the [window] without its body, while other requests pass it. If nothing
+//! succeeds, the whole queue backs off and keeps only each request's positions and progress. It then
+//! reads them from the WAL again and retries, first one request and then more. An outage therefore
+//! costs no memory, and a recovering backend is not flooded. If the failures continue,
+//! [probes](probe) check whether the data is the cause.
 //!
 //! Data that keeps failing is [parked](super::parking). Requests with rejected items are
 //! [halved](super::bisect). `docs/contributing/delivery.md` has the rules.
@@ -24,13 +25,17 @@ mod park;
 mod probe;
 mod rejection;
 mod request_builder;
+pub(super) mod request_failure;
 pub(super) mod request_limits;
 pub(super) mod request_sender;
 mod response;
 pub(super) mod retry;
+mod shards;
 mod sizing;
+mod streak;
 mod task;
 mod time_order;
+mod window;
 
 use std::{
     sync::Arc,
@@ -44,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 use self::{
     dispatcher::{DispatchEnd, RequestDispatcher},
     probe::{BackendProber, ProbeTiming},
-    request_builder::{ReadError, read_pending},
+    request_builder::ReadError,
     request_sender::RequestSender,
     retry::{FailureScope, RetryState, RetryableFailure},
 };
@@ -126,6 +131,7 @@ impl QueueConsumer {
             }
             match end {
                 DispatchEnd::Stopped | DispatchEnd::Aborted => break,
+                DispatchEnd::Outdated => {}
                 DispatchEnd::Paused => {
                     self.ctx
                         .services()
@@ -210,7 +216,6 @@ impl QueueConsumer {
         let (failures, failing_for) = state.failing();
         let backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
         let backoff = backoff.min(self.backoff_max(failure, state));
-        let is_parked = self.slot.location.is_parked();
 
         self.slot.pair.parked.record_failure(self.slot.location);
         if let Some(order) = &self.order {
@@ -220,6 +225,16 @@ impl QueueConsumer {
             self.sender.health.record_outage(self.queue.end());
         }
 
+        self.log_failure(failure, backoff, failing_for);
+        self.report_failure(state, failure, backoff, failing_for);
+        if !failure.cause.needs_operator() {
+            self.drop_expired(state).boxed().await;
+        }
+        backoff
+    }
+
+    fn log_failure(&self, failure: &RetryableFailure, backoff: Duration, failing_for: Duration) {
+        let is_parked = self.slot.location.is_parked();
         let message = &failure.message;
         let key = &self.sender.key;
         let queued_items = self.queue.stats().ok().map(|stats| stats.items);
@@ -233,9 +248,21 @@ impl QueueConsumer {
                 "data not delivered, will retry: {message}"
             );
         }
+    }
 
+    /// Reports the queue as failing, and its component as unhealthy if an operator has to act.
+    fn report_failure(
+        &self,
+        state: &mut RetryState,
+        failure: &RetryableFailure,
+        backoff: Duration,
+        failing_for: Duration,
+    ) {
+        let services = self.ctx.services();
+        let key = &self.sender.key;
+        state.is_reported = true;
         let reported = ledger::RetryableFailure {
-            message: message.clone(),
+            message: failure.message.clone(),
             since: SystemTime::now().checked_sub(failing_for),
             again: SystemTime::now() + backoff,
             origin: failure.origin.clone(),
@@ -244,24 +271,20 @@ impl QueueConsumer {
             .ledger()
             .record_failure(self.queue.name(), reported);
 
-        match failure.health_message() {
-            Some(_) if is_parked => {}
-            Some(mut message) => {
-                if let Some(url) = self.sender.destination.url(key.signal)
-                    && failure.cause == super::RetryCause::Denied
-                {
-                    // The query can hold credentials.
-                    let url = url.to_string();
-                    let url =
-                        crate::telemetry::redact::text(url.split('?').next().unwrap_or_default());
-                    message = format!("{message} (URL: {url})");
-                }
-                self.blocked_queues
-                    .begin(&self.ctx, self.queue.name(), message);
+        if !self.slot.location.is_parked()
+            && let Some(mut message) = failure.health_message(key.signal)
+        {
+            if let Some(url) = self.sender.destination.url(key.signal)
+                && failure.cause == super::RetryCause::Denied
+            {
+                // The query can hold credentials.
+                let url = url.to_string();
+                let url = crate::telemetry::redact::text(url.split('?').next().unwrap_or_default());
+                message = format!("{message} (URL: {url})");
             }
-            None => self.drop_expired(state).await,
+            self.blocked_queues
+                .begin(&self.ctx, self.queue.name(), message);
         }
-        backoff
     }
 
     /// The limit on the configured backoff while other data waits for the outcome of the retries.
@@ -301,6 +324,10 @@ impl QueueConsumer {
             }
         }
 
+        // The backoff is long again once the patience is used up, so this round must not be skipped.
+        if self.sender.payload_format.has_series() && prober.may_overtake(failure, state) {
+            prober.make_due();
+        }
         let timing = BackendProber::is_warranted(failure, state).then(|| prober.timing(failure));
         if timing == Some(ProbeTiming::AfterFailure) && self.try_probe(prober, state, failure).await
         {
@@ -316,7 +343,7 @@ impl QueueConsumer {
         tokio::select! {
             biased;
             () = sleep_until(deadline) => {}
-            () = shutdown.draining(), if !was_draining => {}
+            () = shutdown.draining(), if !was_draining => state.cancel_delays(),
             () = new_data, if may_end_early => prober.make_due(),
         }
         if timing == Some(ProbeTiming::BeforeRetry) {
@@ -348,6 +375,8 @@ impl QueueConsumer {
                 tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
             }
             self.slot.pair.parked.record_recovery(self.slot.location);
+        }
+        if std::mem::take(&mut state.is_reported) {
             self.ctx
                 .services()
                 .ledger()
@@ -358,32 +387,10 @@ impl QueueConsumer {
 
     /// Drops the requests that have failed for longer than the retry settings allow.
     async fn drop_expired(&self, state: &mut RetryState) {
-        let expired = state.take_expired(&self.retry);
-        if expired.is_empty() {
-            return;
-        }
-        let Ok(mut reader) = self.queue.reader() else {
-            return;
-        };
-        for (first, mut progress, reason) in expired {
-            let mut entry = read_pending(&mut reader).await;
-            while entry.as_ref().is_some_and(|entry| entry.position < first) {
-                entry = read_pending(&mut reader).await;
+        for (mut progress, reason) in state.take_expired(&self.retry) {
+            if let Some(request) = self.reread(&progress).await {
+                self.drop_request(&request, &mut progress, reason).await;
             }
-            let Some(entry) = entry.filter(|entry| entry.position == first) else {
-                continue;
-            };
-            let Some(request) = self.reread(&mut reader, &entry, &progress).await else {
-                continue;
-            };
-            let component = self.ctx.id();
-            let items = progress.pending_items();
-            if self.may_log("drop") {
-                tracing::error!(%component, items, reason, "data dropped");
-            }
-            progress.drop_pending(reason);
-            self.write_dead_letters(&request, &mut progress).await;
-            self.acknowledge(&request, &progress);
         }
     }
 

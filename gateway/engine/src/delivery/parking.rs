@@ -18,6 +18,7 @@ pub(super) mod patience;
 
 use std::{
     collections::HashMap,
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, SystemTime},
 };
 
@@ -51,6 +52,7 @@ pub(super) struct ParkedQueues {
     format: PayloadFormat,
     /// By depth.
     levels: Mutex<Vec<ParkedLevel>>,
+    deliveries: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -100,7 +102,20 @@ impl ParkedLevel {
 impl ParkedQueues {
     pub(super) fn new(format: PayloadFormat) -> Self {
         let levels = Mutex::default();
-        Self { format, levels }
+        Self {
+            format,
+            levels,
+            deliveries: AtomicU64::new(0),
+        }
+    }
+
+    /// The number of requests with parked data that the backend has accepted.
+    pub(super) fn deliveries(&self) -> u64 {
+        self.deliveries.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_delivery(&self) {
+        self.deliveries.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Runs a function on a level, if it is open.

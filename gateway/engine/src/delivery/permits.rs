@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Once},
+    sync::{
+        Arc, Once,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use parking_lot::Mutex;
@@ -42,6 +45,35 @@ pub(crate) struct DestinationPermits {
     large_by_rank: RankPermits,
     scan: Semaphore,
     extended: Once,
+    /// The memory of the requests that its queues have read ahead, and its limit.
+    window_bytes: AtomicU64,
+    window_bytes_max: u64,
+}
+
+/// One queue's part of the memory for reading ahead, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct WindowMemory {
+    destination: Arc<DestinationPermits>,
+    bytes: u64,
+}
+
+impl WindowMemory {
+    /// Changes the charge, and returns whether it may grow. A queue uses at most as much as stays
+    /// free for the others.
+    pub(crate) fn resize(&mut self, bytes: u64) -> bool {
+        let total = &self.destination.window_bytes;
+        if bytes != self.bytes {
+            total.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            self.bytes = bytes;
+        }
+        total.load(Ordering::Relaxed) + bytes < self.destination.window_bytes_max
+    }
+}
+
+impl Drop for WindowMemory {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
 }
 
 /// The same number of permits for each priority on an uplink.
@@ -89,6 +121,8 @@ type NextRequest = Mutex<Option<oneshot::Sender<(OwnedSemaphorePermit, u32)>>>;
 pub(crate) struct RequestPermit {
     destination: Option<OwnedSemaphorePermit>,
     _first: Option<OwnedSemaphorePermit>,
+    /// Further shared permits, for parts of the request that are sent concurrently.
+    shards: Vec<OwnedSemaphorePermit>,
     _memory: Option<[OwnedSemaphorePermit; 2]>,
     /// The number of further requests that may reuse the permit, and the way to reach them.
     rest_of_turn: Option<(u32, Arc<NextRequest>)>,
@@ -124,6 +158,8 @@ impl DestinationPermits {
             large_charge_max: large_kibibytes / 2,
             large_by_rank: RankPermits::new(1),
             extended: Once::new(),
+            window_bytes: AtomicU64::new(0),
+            window_bytes_max: plan.queue_requests,
         })
     }
 
@@ -138,6 +174,22 @@ impl DestinationPermits {
 }
 
 impl QueuePermits {
+    pub(crate) fn window_memory(&self) -> WindowMemory {
+        WindowMemory {
+            destination: self.destination.clone(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds up to `count` free shared permits to a request's, and returns their number.
+    pub(crate) fn try_extend(&self, permit: &mut RequestPermit, count: usize) -> usize {
+        let acquire = || self.destination.shared.clone().try_acquire_owned().ok();
+        permit
+            .shards
+            .extend(std::iter::from_fn(acquire).take(count));
+        permit.shards.len()
+    }
+
     /// Adds shared permits to the destination, unless a queue has already done so.
     pub(crate) fn extend_once(&self, permits: usize) {
         let destination = &self.destination;
@@ -235,6 +287,7 @@ impl QueuePermits {
         RequestPermit {
             destination: permit,
             _first: first,
+            shards: Vec::new(),
             _memory: memory,
             rest_of_turn: (requests > 1).then(|| (requests - 1, self.next_request.clone())),
         }

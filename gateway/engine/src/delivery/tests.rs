@@ -3,6 +3,7 @@
 mod backends;
 mod capacity;
 pub(super) mod clock;
+mod dispatch;
 mod idle;
 mod latency;
 mod outage;

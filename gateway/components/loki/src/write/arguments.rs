@@ -95,8 +95,8 @@ pub struct QueueConfig {
     /// component overrides `--storage.drain-timeout` for it. Lines that are left stay in the WAL.
     #[attr]
     pub drain_timeout: Option<Duration>,
-    /// Maximum number of requests in flight to the endpoint. Requests that share a stream are never
-    /// sent concurrently, so streams stay in order.
+    /// Maximum number of requests in flight to the endpoint. A backlog is divided among them by
+    /// stream, so each stream stays in order.
     #[attr(default = 1)]
     pub min_shards: u64,
 }

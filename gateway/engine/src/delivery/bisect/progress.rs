@@ -23,15 +23,21 @@ use super::{
     sub_request::{SendState, SubRequest},
 };
 use crate::{
-    delivery::{PayloadFormat, consumer::retry::RetryableFailure},
+    delivery::{
+        PayloadFormat,
+        consumer::{request_failure::RequestFailures, retry::RetryableFailure},
+    },
     ledger::DEAD_LETTERED,
 };
 
 /// What a retry needs in order to resume a request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestProgress {
-    /// The request's last record, once its bounds are fixed.
-    pub(crate) last: Option<wal::Position>,
+    /// The request's records, ascending. Empty until it is saved for a retry.
+    pub(crate) records: Arc<[wal::Position]>,
+    pub(crate) failures: RequestFailures,
+    /// The number of permits for the current attempt.
+    pub(crate) shards: usize,
     /// When the first attempt was made.
     pub(crate) since: Option<Instant>,
     /// Whether any attempt may have stored something.
@@ -82,6 +88,10 @@ impl RequestProgress {
     /// Removes the sub-requests to send next: the first, and the halves behind it that can be sent
     /// concurrently with it.
     pub(crate) fn next_wave(&mut self, format: PayloadFormat, limit: usize) -> Vec<SubRequest> {
+        if let Some(order) = self.order.clone().filter(|_| self.shards > 1) {
+            return self.next_shards(&order, limit.min(self.shards));
+        }
+
         let mut busy = HashSet::new();
         let is_concurrent = |sub: &&SubRequest| {
             let Some(order) = self.order.as_ref().filter(|_| sub.is_half) else {
@@ -100,6 +110,25 @@ impl RequestProgress {
         let concurrent = self.pending.iter().take(limit).take_while(is_concurrent);
         let length = concurrent.count().max(1).min(self.pending.len());
         self.pending.drain(..length).collect()
+    }
+
+    /// Removes the sub-requests that share no origin with an earlier one.
+    fn next_shards(&mut self, order: &ItemOrder, limit: usize) -> Vec<SubRequest> {
+        let mut busy = HashSet::new();
+        let mut wave = Vec::new();
+        for sub in std::mem::take(&mut self.pending) {
+            let is_free = wave.len() < limit
+                && !order
+                    .origins(&sub.range)
+                    .any(|origin| busy.contains(&origin));
+            busy.extend(order.origins(&sub.range));
+            if is_free {
+                wave.push(sub);
+            } else {
+                self.pending.push_back(sub);
+            }
+        }
+        wave
     }
 
     /// The sub-requests that are left.

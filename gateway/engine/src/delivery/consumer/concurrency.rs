@@ -1,7 +1,7 @@
 //! Adapts the number of requests in flight for a signal and tenant to the backend's responses.
 //!
 //! As in TCP, the limit grows by one for each round of responses with normal latency in which it
-//! was fully used, and shrinks when responses are slow or fail. After a failure one request is
+//! was fully used, and shrinks when responses are slow or fail. After a backoff one request is
 //! sent, and then the window doubles in steps. The steps are longer after a long outage and have
 //! jitter, so that a recovering backend is not flooded.
 
@@ -218,13 +218,20 @@ impl AdaptiveConcurrency {
         self.update_gauge(&mut state);
     }
 
-    /// Records a failure. Only the first of an outage indicates overload (`is_load`) and lowers the
+    /// Lowers the limit after several requests have failed.
+    pub(crate) fn overloaded(&self) {
+        let mut state = self.state.lock();
+        state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
+        self.update_gauge(&mut state);
+    }
+
+    /// Records a backoff. Only the first of an outage indicates overload (`is_load`) and lowers the
     /// limit.
     pub(crate) fn failed(&self, is_load: bool) {
-        let mut state = self.state.lock();
         if is_load {
-            state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
+            self.overloaded();
         }
+        let mut state = self.state.lock();
         state.ramp = Some(RampUp {
             window: FLOOR,
             step: Duration::ZERO,

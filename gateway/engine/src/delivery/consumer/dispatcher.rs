@@ -1,20 +1,21 @@
-//! The send loop of a consumer: starts requests as the limits and the order of samples allow, and
-//! handles their results, until one fails.
+//! The send loop of a consumer: starts requests as the limits allow, and handles their results, until
+//! the whole queue has to back off.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep_until, timeout};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     POLL_INTERVAL, QueueConsumer,
-    order::InFlightOrder,
-    request_builder::{ReadError, RequestBuilder},
+    merged_request::MergedRequest,
+    request_builder::{ReadError, RequestBuilder, SendCapacity},
+    request_failure::FailureAction,
     retry::{RetryState, RetryableFailure},
     task::{OutgoingRequest, TaskResult},
 };
-use crate::delivery::{order::RecordOrder, permits::RequestPermit};
+use crate::delivery::{bisect::progress::RequestProgress, permits::RequestPermit};
 
 /// How long requests in flight may take to finish when the consumer stops. The next consumer
 /// redelivers those that do not.
@@ -24,6 +25,9 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// than comparing their series.
 const FAST_RESPONSE: Duration = Duration::from_millis(10);
 
+/// The delay before the acknowledgements of records that passed others are saved.
+const SAVE_ACKS_DELAY: Duration = Duration::from_millis(100);
+
 /// Why the send loop ended.
 pub(super) enum DispatchEnd {
     /// The consumer was stopped, and all requests have finished.
@@ -32,24 +36,31 @@ pub(super) enum DispatchEnd {
     Aborted,
     /// An operator paused the destination.
     Paused,
+    /// The window must be rebuilt from the oldest pending record.
+    Outdated,
+    /// Nothing succeeds, so the whole queue backs off.
     Failed(RetryableFailure),
     Unreadable(ReadError),
 }
 
+impl From<ReadError> for DispatchEnd {
+    fn from(error: ReadError) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
 pub(super) struct RequestDispatcher<'a> {
     consumer: &'a Arc<QueueConsumer>,
-    /// The requests in flight, and their uncompressed size.
+    builder: RequestBuilder<'a>,
+    /// The requests in flight, their permits, and their size uncompressed and in memory.
     in_flight: FuturesUnordered<BoxFuture<'static, TaskResult>>,
-    in_flight_bytes: u64,
-    /// Their ownership epoch. Concurrent requests park their series in any order, and peers rely on
-    /// the first record of a parked queue having its lowest epoch.
-    in_flight_epoch: u64,
-    order: InFlightOrder,
-    /// The next request, while it waits for its turn.
-    ready: Option<(OutgoingRequest, RequestPermit)>,
+    permits: usize,
+    plain_bytes: u64,
+    memory_bytes: u64,
     /// When the last request started, and whether the response before it was fast.
     last_start: Instant,
     is_fast: bool,
+    has_unsaved_acks: bool,
     /// Set when no more requests may start. The loop ends once those in flight have finished, so
     /// that none is sent twice.
     end: Option<DispatchEnd>,
@@ -62,156 +73,192 @@ impl<'a> RequestDispatcher<'a> {
         state: &mut RetryState,
         stop: &CancellationToken,
     ) -> DispatchEnd {
-        let mut builder = match consumer.queue.reader() {
-            Ok(reader) => RequestBuilder::new(reader),
+        let builder = match consumer.queue.reader() {
+            Ok(reader) => RequestBuilder::new(consumer, reader),
             Err(error) => return DispatchEnd::Unreadable(error.into()),
         };
+        state.retain_pending(&consumer.queue);
         let mut dispatcher = Self {
             consumer,
+            builder,
             in_flight: FuturesUnordered::new(),
-            in_flight_bytes: 0,
-            in_flight_epoch: 0,
-            order: InFlightOrder::default(),
-            ready: None,
+            permits: 0,
+            plain_bytes: 0,
+            memory_bytes: 0,
             last_start: Instant::now(),
             is_fast: false,
+            has_unsaved_acks: false,
             end: None,
         };
 
+        let end = dispatcher.send(state, stop).await;
+        dispatcher.save_acks();
+        end
+    }
+
+    async fn send(&mut self, state: &mut RetryState, stop: &CancellationToken) -> DispatchEnd {
+        let consumer = self.consumer;
+        let shutdown = consumer.ctx.services().shutdown();
+        let mut is_draining = shutdown.is_draining();
+        let mut draining = pin!(shutdown.draining());
         let mut paused = pin!(consumer.until_paused(true));
+        let mut save_due = pin!(sleep(SAVE_ACKS_DELAY));
         let mut backlog_checked: Option<Instant> = None;
         loop {
-            let is_serial = dispatcher.is_serial();
-            if dispatcher.end.is_none() {
-                dispatcher.start_ready(is_serial);
-            }
-            let is_idle = dispatcher.in_flight.is_empty();
-            if let Some(end) = dispatcher.end.take_if(|_| is_idle) {
+            let is_idle = self.in_flight.is_empty();
+            if let Some(end) = self.end.take_if(|_| is_idle) {
                 return end;
             }
 
-            let is_sending = dispatcher.end.is_none();
-            let must_wait = consumer.must_wait();
-            let may_read = is_sending && !must_wait && dispatcher.has_room();
-            let wake_at = [
-                must_wait.then(|| Instant::now() + POLL_INTERVAL),
-                (is_serial && dispatcher.ready.is_some())
-                    .then(|| dispatcher.last_start + FAST_RESPONSE),
-            ];
-            let wake_at = wake_at.into_iter().flatten().min().filter(|_| is_sending);
+            let is_sending = self.end.is_none();
+            let wake_at = if consumer.must_wait() {
+                Some(Instant::now() + POLL_INTERVAL)
+            } else {
+                state.streak.paused_until()
+            };
+            let may_start = is_sending
+                && wake_at.is_none()
+                && self.has_room()
+                && (is_idle || !state.streak.awaits_response());
+            let capacity = (may_start && !is_idle).then(|| self.capacity());
 
             tokio::select! {
                 biased;
-                Some(result) = dispatcher.in_flight.next() => {
-                    builder.response_time = dispatcher.last_start.elapsed();
-                    dispatcher.is_fast = builder.response_time < FAST_RESPONSE;
-                    dispatcher.task_ended(result, state);
+                () = &mut save_due, if self.has_unsaved_acks => {
+                    self.save_acks();
+                    save_due.as_mut().reset(Instant::now() + SAVE_ACKS_DELAY);
+                }
+                Some(result) = self.in_flight.next() => {
+                    self.task_ended(result, state).await;
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
-                    if dispatcher.end.is_none() && is_due {
+                    if self.end.is_none() && state.streak.since().is_none() && is_due {
                         backlog_checked = Some(Instant::now());
                         consumer.slot.redirect_fresh_data(&consumer.ctx).await;
                     }
                 }
                 () = stop.cancelled() => {
-                    let finished = timeout(STOP_GRACE, dispatcher.finish(state)).await;
+                    let finished = timeout(STOP_GRACE, self.finish(state).boxed()).await;
                     return finished.map_or(DispatchEnd::Aborted, |()| DispatchEnd::Stopped);
                 }
-                () = &mut paused, if is_sending => dispatcher.end = Some(DispatchEnd::Paused),
-                built = builder.next_request(consumer, state, is_idle), if may_read => match built {
-                    Ok((request, progress, permit)) => {
-                        let keys = request.keys();
-                        dispatcher.ready = Some((OutgoingRequest { request, progress, keys }, permit));
-                    }
-                    Err(error) => dispatcher.end = Some(DispatchEnd::Unreadable(error)),
+                () = &mut paused, if is_sending => self.end = Some(DispatchEnd::Paused),
+                () = &mut draining, if !is_draining => {
+                    is_draining = true;
+                    state.cancel_delays();
+                }
+                built = self.builder.next_request(state, capacity), if may_start => match built {
+                    Ok((request, progress, permit)) => self.start(request, progress, permit, state),
+                    Err(end) => self.end = Some(end),
                 },
-                () = sleep_until_some(wake_at) => {}
+                () = sleep_until_some(wake_at), if is_sending => {}
             }
         }
-    }
-
-    /// Whether the next request waits for the one in flight because the backend is fast.
-    fn is_serial(&self) -> bool {
-        self.consumer.sender.payload_format.is_ordered()
-            && self.is_fast
-            && !self.in_flight.is_empty()
-            && self.last_start.elapsed() < FAST_RESPONSE
     }
 
     /// Whether another request may be read.
     fn has_room(&self) -> bool {
-        let limit = &self.consumer.sender.limit;
-        limit.in_use(self.in_flight.len());
+        self.consumer.sender.limit.in_use(self.permits);
         // A request that cannot start would wait in memory. Its size is unknown until it is read.
-        let expected_bytes = self.in_flight_bytes / self.in_flight.len().max(1) as u64;
-        self.ready.is_none()
-            && self.in_flight.len() < self.consumer.concurrency()
-            && self.in_flight_bytes + expected_bytes <= self.memory_bytes_max()
+        let expected_bytes = self.memory_bytes / self.in_flight.len().max(1) as u64;
+        self.permits < self.consumer.concurrency()
+            && self.memory_bytes + expected_bytes <= self.memory_bytes_max()
     }
 
-    /// Records that are small on disk can be a thousand times larger in memory.
     fn memory_bytes_max(&self) -> u64 {
         self.consumer.ctx.services().memory().plan().queue_requests
     }
 
-    /// Starts the ready request, if it is its turn.
-    fn start_ready(&mut self, is_serial: bool) {
+    fn capacity(&self) -> SendCapacity {
         let sender = &self.consumer.sender;
-        let bytes_max = self.memory_bytes_max();
+        let is_serial = self.is_fast && sender.payload_format.is_ordered();
+        SendCapacity {
+            plain_bytes: sender
+                .in_flight_bytes_max()
+                .saturating_sub(self.plain_bytes),
+            memory_bytes: self.memory_bytes_max().saturating_sub(self.memory_bytes),
+            serial_until: is_serial.then(|| self.last_start + FAST_RESPONSE),
+        }
+    }
 
-        let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
-            let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
-            let must_be_alone = bytes > sender.in_flight_bytes_max().min(bytes_max)
-                || self
-                    .consumer
-                    .order
-                    .as_ref()
-                    .is_some_and(RecordOrder::has_epochs)
-                    && outgoing.request.first().stamp.epoch != self.in_flight_epoch;
-            if is_serial || must_be_alone && !self.in_flight.is_empty() {
-                return false;
-            }
-
-            let is_backlog = |position| sender.health.was_delayed(position);
-            if !self.in_flight.is_empty() && self.order.is_far_ahead(&outgoing.keys, is_backlog) {
-                return false;
-            }
-            self.order.is_free(&outgoing.keys)
-        };
-
-        let Some((outgoing, permit)) = self.ready.take_if(may_start) else {
-            return;
-        };
+    fn start(
+        &mut self,
+        request: MergedRequest,
+        mut progress: RequestProgress,
+        mut permit: RequestPermit,
+        state: &mut RetryState,
+    ) {
+        let consumer = self.consumer;
+        progress.shards = consumer.acquire_shards(&request, &mut permit, self.permits);
         self.last_start = Instant::now();
-        self.in_flight_epoch = outgoing.request.first().stamp.epoch;
-        self.in_flight_bytes += outgoing.request.plain_bytes();
-        self.order
-            .enter(outgoing.request.first_position(), &outgoing.keys);
-        self.in_flight.push(self.consumer.spawn(outgoing, permit));
+        let outgoing = OutgoingRequest {
+            number: state.streak.record_start(),
+            started: self.last_start,
+            pending_items: progress.pending_items(),
+            memory_bytes: consumer.sender.memory_bytes(&request),
+            request,
+            progress,
+        };
+
+        self.permits += outgoing.progress.shards;
+        self.plain_bytes += outgoing.request.plain_bytes();
+        self.memory_bytes += outgoing.memory_bytes;
+        self.in_flight.push(consumer.spawn(outgoing, permit));
     }
 
     /// Acknowledges a request that is done, or saves its progress for the retry.
-    fn task_ended(&mut self, (outgoing, result): TaskResult, state: &mut RetryState) {
-        let OutgoingRequest {
-            request,
-            progress,
-            keys,
-        } = outgoing;
-        self.in_flight_bytes -= request.plain_bytes();
-        self.order.leave(&keys);
-        if progress.reached_backend {
-            state.record_reached(request.last());
+    async fn task_ended(&mut self, (mut outgoing, result): TaskResult, state: &mut RetryState) {
+        let consumer = self.consumer;
+        let now = Instant::now();
+        self.builder.latency = now - outgoing.started;
+        self.builder.response_time = now - self.last_start;
+        self.is_fast = self.builder.response_time < FAST_RESPONSE;
+        self.permits -= outgoing.progress.shards;
+        self.plain_bytes -= outgoing.request.plain_bytes();
+        self.memory_bytes -= outgoing.memory_bytes;
+        if outgoing.progress.reached_backend {
+            state.record_reached(outgoing.request.last());
         }
 
-        match result {
-            Ok(()) => {
-                self.consumer.report_success(state);
-                state.forget(request.first_position());
-                self.consumer.acknowledge(&request, &progress);
+        let first = outgoing.request.first_position();
+        state.forget(first);
+        if let Err(failure) = result {
+            let is_alone = self.in_flight.is_empty();
+            match consumer.handle_request_failure(state, &mut outgoing, &failure, is_alone) {
+                FailureAction::Drop(reason) => {
+                    let OutgoingRequest {
+                        request, progress, ..
+                    } = &mut outgoing;
+                    consumer
+                        .drop_request(request, progress, reason)
+                        .boxed()
+                        .await;
+                }
+                FailureAction::RetryRequest
+                    if !matches!(self.end, Some(DispatchEnd::Failed(_))) =>
+                {
+                    self.builder.window.fail(&outgoing.request);
+                    return state.save(first, outgoing.progress);
+                }
+                FailureAction::RetryRequest | FailureAction::BackOffQueue => {
+                    self.fail(failure);
+                    return state.save(first, outgoing.progress);
+                }
             }
-            Err(failure) => {
-                state.save(request.first_position(), progress);
-                self.fail(failure);
-            }
+        } else {
+            consumer.report_success(state);
+            consumer.update_evidence(state, &mut outgoing);
+            consumer.acknowledge(&outgoing.request, &outgoing.progress);
+        }
+
+        let window = &mut self.builder.window;
+        window.complete(first);
+        self.has_unsaved_acks |= window
+            .oldest()
+            .is_some_and(|oldest| oldest < outgoing.request.last());
+    }
+
+    fn save_acks(&mut self) {
+        if std::mem::take(&mut self.has_unsaved_acks) {
+            self.consumer.queue.save_acks();
         }
     }
 
@@ -226,13 +273,13 @@ impl<'a> RequestDispatcher<'a> {
     /// Waits for the requests in flight.
     async fn finish(&mut self, state: &mut RetryState) {
         while let Some(result) = self.in_flight.next().await {
-            self.task_ended(result, state);
+            self.task_ended(result, state).await;
         }
     }
 }
 
 /// Sleeps until the deadline, or indefinitely if there is none.
-async fn sleep_until_some(deadline: Option<Instant>) {
+pub(super) async fn sleep_until_some(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,

@@ -1,7 +1,8 @@
-//! Builds one request from consecutive records. They are recompressed only if the destination needs
+//! Builds one request from several records. They are recompressed only if the destination needs
 //! another codec.
 
 use std::{
+    cell::OnceCell,
     collections::HashSet,
     num::NonZeroU64,
     ops::Range,
@@ -10,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{order::OrderKeys, time_order::TimeOrderCheck};
+use super::time_order::TimeOrderCheck;
 use crate::{
     batch::{Codec, CodecError, MergeSettings, OtlpFrame, index_cache, offload},
     delivery::{
@@ -25,7 +26,7 @@ use crate::{
     },
 };
 
-/// Consecutive records that are sent as one request.
+/// Records that are sent as one request, in the order of their queue.
 #[derive(Debug)]
 pub(crate) struct MergedRequest {
     pub(crate) payload_format: PayloadFormat,
@@ -33,7 +34,7 @@ pub(crate) struct MergedRequest {
     records: Vec<StoredRecord>,
     items: u64,
     plain_bytes: u64,
-    bytes_max: u64,
+    pub(super) bytes_max: u64,
     /// The HA replica of the records, once it has been read from the first one's body.
     replica: Option<String>,
     time_order: TimeOrderCheck,
@@ -41,6 +42,52 @@ pub(crate) struct MergedRequest {
     has_late_samples: bool,
     /// The items per part and the bodies of the parts, if it exceeds the maximum number of items.
     chunks: OnceLock<(u64, Vec<Bytes>)>,
+}
+
+/// A record that may be merged into one of several requests.
+pub(super) struct MergeCandidate {
+    payload_format: PayloadFormat,
+    position: wal::Position,
+    pub(super) record: StoredRecord,
+    /// Its uncompressed body and the HA replica of all its series, if it has only one or none.
+    inspected: OnceCell<Option<(Bytes, String)>>,
+}
+
+/// Whether a record can be merged into a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MergeFit {
+    Fits,
+    /// The request should be sent without it.
+    Full,
+    /// It belongs in another request, and later records may still fit.
+    Different,
+}
+
+impl MergeCandidate {
+    pub(super) fn new(
+        payload_format: PayloadFormat,
+        entry: &wal::Entry,
+    ) -> Result<Self, RecordError> {
+        Ok(Self {
+            payload_format,
+            position: entry.position,
+            record: record::decode(&entry.record)?,
+            inspected: OnceCell::new(),
+        })
+    }
+
+    fn replica(&self) -> Option<&String> {
+        let inspected = self
+            .inspected
+            .get_or_init(|| inspect_replica(self.payload_format, &self.record));
+        inspected.as_ref().map(|(_, replica)| replica)
+    }
+}
+
+fn inspect_replica(format: PayloadFormat, record: &StoredRecord) -> Option<(Bytes, String)> {
+    let body = record.plain().ok()?;
+    let replica = HaLabels::DEFAULT.find_only_replica(format, &body)?;
+    Some((body, replica))
 }
 
 impl MergedRequest {
@@ -68,10 +115,8 @@ impl MergedRequest {
         })
     }
 
-    /// The series or streams whose order must be kept.
-    pub(crate) fn keys(&self) -> OrderKeys {
-        let frames = self.records.iter().map(|record| record.frame.clone());
-        OrderKeys::new(self.payload_format, frames.collect())
+    pub(super) fn record_positions(&self) -> Arc<[wal::Position]> {
+        self.entries.iter().map(|(position, _)| *position).collect()
     }
 
     /// The number of items in all records.
@@ -105,60 +150,91 @@ impl MergedRequest {
         is_enough || self.plain_bytes >= self.bytes_max || !self.payload_format.is_mergeable()
     }
 
-    /// Adds the next record if it can be merged, and returns whether it did.
-    pub(crate) fn add(
+    /// Whether a later record can be merged into a request that is not full.
+    pub(super) fn fit(
         &mut self,
-        entry: &wal::Entry,
+        candidate: &MergeCandidate,
         codec: Codec,
         fallback: Option<MergeSettings>,
-    ) -> bool {
-        let Ok(next) = record::decode(&entry.record) else {
-            return false;
-        };
-        let first = self.first();
+    ) -> MergeFit {
+        let (first, next) = (self.first(), &candidate.record);
         let merging = first.merging.or(fallback);
         // Compressed records are forwarded as they are, unless batching is configured.
         let apart = merging.is_none() && (first.is_ready(codec) || next.is_ready(codec));
+        if apart || first.metadata != next.metadata || first.merging != next.merging {
+            return MergeFit::Different;
+        }
+
         let items_max = merging.map_or(0, |merging| merging.items_max);
         let too_many = items_max > 0 && self.items + next.items > items_max;
-        let too_big = self.plain_bytes + next.frame.plain_length > self.bytes_max;
-        let alike = first.metadata == next.metadata && first.merging == next.merging;
-        if apart || too_many || too_big || !alike || !self.payload_format.is_mergeable() {
-            return false;
+        if too_many || self.plain_bytes + next.frame.plain_length > self.bytes_max {
+            return MergeFit::Full;
+        }
+        if !ha_labels::is_only_in_body(self.payload_format, &next.metadata) {
+            return MergeFit::Fits;
         }
 
-        let mut inspected = next.clone();
-        if ha_labels::is_only_in_body(self.payload_format, &next.metadata) {
-            match next.plain() {
-                Ok(body) if self.has_same_replica(&body) => {
-                    // The check of the time order then need not decompress it again.
-                    inspected.frame.codec = Codec::Identity;
-                    inspected.frame.bytes = body;
-                }
-                _ => return false,
-            }
+        if self.replica.is_none() {
+            self.replica =
+                inspect_replica(self.payload_format, self.first()).map(|(_, replica)| replica);
         }
-
-        self.has_late_samples = self.has_late_samples
-            || !self
-                .time_order
-                .stays_ordered(self.payload_format, &self.records, &inspected);
-        self.push(entry, next);
-        true
+        match &self.replica {
+            None => MergeFit::Full,
+            Some(replica) if candidate.replica() == Some(replica) => MergeFit::Fits,
+            Some(_) => MergeFit::Different,
+        }
     }
 
-    /// Whether all series of this body and of the request are from one HA replica, or from none.
-    fn has_same_replica(&mut self, body: &[u8]) -> bool {
-        let format = self.payload_format;
-        let find_replica = |body: &[u8]| HaLabels::DEFAULT.find_only_replica(format, body);
-        if self.replica.is_none() {
-            self.replica = self
-                .first()
-                .plain()
-                .ok()
-                .and_then(|first| find_replica(&first));
+    /// Adds a record that fits.
+    pub(super) fn add(&mut self, candidate: MergeCandidate) {
+        if self.payload_format.has_series() && !self.has_late_samples {
+            let mut inspected = candidate.record.clone();
+            if let Some((body, _)) = candidate.inspected.into_inner().flatten() {
+                // The check of the time order then need not decompress it again.
+                inspected.frame.codec = Codec::Identity;
+                inspected.frame.bytes = body;
+            }
+            self.has_late_samples =
+                !self
+                    .time_order
+                    .stays_ordered(self.payload_format, &self.records, &inspected);
         }
-        self.replica.is_some() && self.replica == find_replica(body)
+        self.push(candidate.position, candidate.record);
+    }
+
+    /// Whether a record arrived in time for this batch, so that it is merged without a backlog too.
+    pub(super) fn is_within_timeout(
+        &self,
+        record: &StoredRecord,
+        fallback: Option<MergeSettings>,
+    ) -> bool {
+        let first = self.first();
+        let later = record
+            .accepted_at
+            .duration_since(first.accepted_at)
+            .unwrap_or_default();
+        first
+            .merging
+            .or(fallback)
+            .is_some_and(|merging| later.as_millis() <= u128::from(merging.wait_milliseconds))
+    }
+
+    /// Whether a plain sender would have sent these records in several requests.
+    pub(super) fn has_several_batches(&self, fallback: Option<MergeSettings>) -> bool {
+        !self.records[1..]
+            .iter()
+            .all(|record| self.is_within_timeout(record, fallback))
+    }
+
+    /// Checks the time order of a request that was read again before its first attempt.
+    pub(super) fn check_time_order(&mut self) {
+        self.has_late_samples = (1..self.records.len()).any(|next| {
+            !self.time_order.stays_ordered(
+                self.payload_format,
+                &self.records[..next],
+                &self.records[next],
+            )
+        });
     }
 
     /// Moves the samples that merging put out of order into a sub-request of their own. Prometheus
@@ -180,14 +256,14 @@ impl MergedRequest {
     /// As [`record::decode`].
     pub(crate) fn append(&mut self, entry: &wal::Entry) -> Result<(), RecordError> {
         let next = record::decode(&entry.record)?;
-        self.push(entry, next);
+        self.push(entry.position, next);
         Ok(())
     }
 
-    fn push(&mut self, entry: &wal::Entry, next: StoredRecord) {
+    fn push(&mut self, position: wal::Position, next: StoredRecord) {
         self.items += next.items;
         self.plain_bytes += next.frame.plain_length;
-        self.entries.push((entry.position, next.items));
+        self.entries.push((position, next.items));
         self.records.push(next);
     }
 
@@ -195,6 +271,18 @@ impl MergedRequest {
     pub(super) fn memory_bytes(&self, codec: Codec) -> u64 {
         match self.records.as_slice() {
             [only] if only.frame.codec == codec => only.frame.bytes.len() as u64,
+            // These hold their records and the result, and decompress at most one record at a time.
+            records
+                if self.payload_format.is_concatenable()
+                    && matches!(codec, Codec::Gzip | Codec::Snappy)
+                    && records.iter().all(|record| record.frame.codec == codec) =>
+            {
+                let frames = || records.iter().map(|record| &record.frame);
+                let stored: u64 = frames().map(|frame| frame.bytes.len() as u64).sum();
+                let largest = frames().map(|frame| frame.plain_length).max();
+                self.plain_bytes
+                    .min(2 * stored + largest.unwrap_or_default())
+            }
             _ => self.plain_bytes,
         }
     }

@@ -1,214 +1,143 @@
-//! Keeps series and streams in order: no two requests in flight share one.
+//! The series, streams and timestamps of a request, which decide what may pass it.
 
-use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use bytes::Bytes;
-use hashbrown::HashSet;
-use protos::Signal;
+use hashbrown::HashMap;
+use protos::{LogRecord, Signal};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::log_times::LogTimeRanges;
+use super::log_times::record_timestamp;
 use crate::{
-    batch::{OtlpFrame, index_cache},
+    batch::{OtlpFrame, index_cache, otlp_series},
     delivery::payload_format::PayloadFormat,
 };
 
-/// The requests in flight, each with its first position and its keys.
-#[derive(Debug, Default)]
-pub(crate) struct InFlightOrder {
-    busy: Vec<(wal::Position, OrderKeys)>,
-    /// The keys of the first `indexed` requests. With one set for all of them, the cost of a check
-    /// does not grow with the number of requests in flight.
-    numbers: HashSet<u64>,
-    indexed: usize,
-    /// Keys that the next check removes from the set. After a burst, the whole set is dropped first.
-    released: Vec<u64>,
-}
+/// How far timestamps may be ahead of the pending data that they pass. Backends accept data that is
+/// up to an hour behind.
+pub(super) const LEAD_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// The hashes of a request's series or streams. They are computed only when needed, because usually
-/// no other request is in flight.
-#[derive(Clone, Debug)]
-pub(crate) struct OrderKeys(Arc<OrderState>);
+/// A sample's age is measured from the newest sample of any series, so all share this scope.
+const ALL_SERIES: u64 = 0;
 
+/// Reads each frame of a request at most once, and only on demand, because usually nothing passes
+/// it. An unreadable frame is skipped; it will not be sent.
 #[derive(Debug)]
-struct OrderState {
-    payload_format: PayloadFormat,
+pub(super) struct OrderKeys {
+    format: PayloadFormat,
     frames: Vec<OtlpFrame>,
-    numbers: OnceLock<Vec<u64>>,
-    log_times: OnceLock<LogTimeRanges>,
+    /// The number of frames whose hashes have been taken, and whose timestamps have been read.
+    hashed_frames: usize,
+    timed_frames: usize,
+    times: TimeRanges,
 }
 
-impl InFlightOrder {
-    /// Whether no request in flight shares a key with these.
-    pub(crate) fn is_free(&mut self, keys: &OrderKeys) -> bool {
-        if self.busy.is_empty() || !keys.0.payload_format.is_ordered() {
-            return true;
-        }
-        for key in self.released.drain(..) {
-            self.numbers.remove(&key);
-        }
-        for (_, busy) in &self.busy[self.indexed..] {
-            self.numbers.extend(busy.numbers());
-        }
-        self.indexed = self.busy.len();
-        !keys.numbers().iter().any(|key| self.numbers.contains(key))
-    }
-
-    /// Whether these are OTLP logs that are much newer than a backlog request in flight. Other
-    /// requests are not checked, so that they are forwarded without decompression.
-    pub(crate) fn is_far_ahead(
-        &self,
-        keys: &OrderKeys,
-        is_backlog: impl Fn(wal::Position) -> bool,
-    ) -> bool {
-        keys.0.payload_format == PayloadFormat::Otlp(Signal::Logs)
-            && self.busy.iter().any(|(position, busy)| {
-                is_backlog(*position) && keys.log_times().is_far_ahead_of(busy.log_times())
-            })
-    }
-
-    /// Adds the keys of the request that starts at this position. They must be free.
-    pub(crate) fn enter(&mut self, position: wal::Position, keys: &OrderKeys) {
-        self.busy.push((position, keys.clone()));
-    }
-
-    /// Removes keys that were added.
-    pub(crate) fn leave(&mut self, keys: &OrderKeys) {
-        let Some(at) = self
-            .busy
-            .iter()
-            .position(|(_, busy)| Arc::ptr_eq(&busy.0, &keys.0))
-        else {
-            return;
-        };
-        self.busy.remove(at);
-        if at >= self.indexed {
-            return;
-        }
-
-        self.indexed -= 1;
-        if self.indexed == 0 {
-            self.numbers = HashSet::new();
-            self.released = Vec::new();
-        } else {
-            self.released.extend_from_slice(keys.numbers());
-        }
-    }
-}
+/// The oldest and newest timestamp of all samples, or of each resource of OTLP logs, as times since
+/// the Unix epoch.
+#[derive(Debug, Default)]
+struct TimeRanges(HashMap<u64, (Duration, Duration)>);
 
 impl OrderKeys {
-    /// The keys of the request that consists of these frames.
-    pub(crate) fn new(payload_format: PayloadFormat, frames: Vec<OtlpFrame>) -> Self {
-        let numbers = OnceLock::new();
-        Self(Arc::new(OrderState {
-            payload_format,
-            frames,
-            numbers,
-            log_times: OnceLock::new(),
-        }))
-    }
-
-    /// The uncompressed frames. An unreadable frame is skipped; it will not be sent.
-    fn bodies(&self) -> impl Iterator<Item = Bytes> {
-        let frames = self.0.frames.iter();
-        frames.filter_map(|frame| {
-            frame
-                .codec
-                .decompress(&frame.bytes, frame.plain_length)
-                .ok()
-        })
-    }
-
-    fn log_times(&self) -> &LogTimeRanges {
-        self.0
-            .log_times
-            .get_or_init(|| LogTimeRanges::from_bodies(self.bodies()))
-    }
-
-    fn numbers(&self) -> &[u64] {
-        self.0.numbers.get_or_init(|| {
-            let mut numbers = Vec::new();
-            match self.0.payload_format {
-                PayloadFormat::Prometheus => {
-                    for index in self.0.frames.iter().filter_map(index_cache::get_or_read) {
-                        numbers.extend_from_slice(&index.hashes);
-                    }
-                }
-                format => numbers.extend(self.bodies().flat_map(|body| format.order(&body))),
-            }
-            numbers
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protos::loki::Writer;
-
-    use super::*;
-    use crate::batch::Codec;
-
-    fn order_keys(payload_format: PayloadFormat, streams: &[&str]) -> OrderKeys {
-        let frames = streams.iter().map(|stream| {
-            let mut writer = Writer::default();
-            writer.entry(1, "line", std::iter::empty());
-            writer.end_stream(stream);
-            let plain = writer.finish().0;
-            OtlpFrame {
-                codec: Codec::Snappy,
-                bytes: Codec::Snappy.compress(&plain),
-                plain_length: plain.len() as u64,
-            }
-        });
-        OrderKeys::new(payload_format, frames.collect())
-    }
-
-    fn position_at(sequence: u64) -> wal::Position {
-        wal::Position::from_sequence(sequence)
-    }
-
-    #[test]
-    fn disjoint_requests_may_be_in_flight_together() {
-        let keys_for = |streams| order_keys(PayloadFormat::Loki, streams);
-        let mut order = InFlightOrder::default();
-        let first = keys_for(&["{a}", "{b}", "{b}"]);
-        order.enter(position_at(1), &first);
-        assert!(first.0.numbers.get().is_none(), "keys are computed lazily");
-        let other = keys_for(&["{c}"]);
-        assert!(order.is_free(&other) && order.is_free(&keys_for(&[])));
-        let both = keys_for(&["{c}", "{b}"]);
-        assert!(!order.is_free(&both));
-        order.enter(position_at(2), &other);
-        order.leave(&first);
-        assert!(order.is_free(&keys_for(&["{a}", "{b}"])) && !order.is_free(&keys_for(&["{c}"])));
-    }
-
-    #[test]
-    fn requests_may_finish_in_any_order() {
-        let names = ["{a}", "{b}", "{c}"];
-        let requests = names.map(|name| order_keys(PayloadFormat::Loki, &[name, name]));
-        for finished in [[0, 1, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-            let mut order = InFlightOrder::default();
-            for (sequence, keys) in (1..).zip(&requests) {
-                assert!(order.is_free(keys));
-                order.enter(position_at(sequence), keys);
-            }
-            let mut expected = [false; 3];
-            for request in finished {
-                order.leave(&requests[request]);
-                expected[request] = true;
-                assert_eq!(
-                    requests.each_ref().map(|keys| order.is_free(keys)),
-                    expected
-                );
-            }
+    pub(super) fn new(format: PayloadFormat) -> Self {
+        Self {
+            format,
+            frames: Vec::new(),
+            hashed_frames: 0,
+            timed_frames: 0,
+            times: TimeRanges::default(),
         }
     }
 
-    #[test]
-    fn unordered_formats_never_conflict() {
-        let payload_format = PayloadFormat::Otlp(Signal::Logs);
-        let mut order = InFlightOrder::default();
-        order.enter(position_at(1), &order_keys(payload_format, &["{a}"]));
-        assert!(order.is_free(&order_keys(payload_format, &["{a}"])));
+    pub(super) fn push(&mut self, frame: &OtlpFrame) {
+        if self.format.needs_order() {
+            self.frames.push(frame.clone());
+        }
+    }
+
+    /// Adds a frame whose hashes the caller already has. Those of all others must have been taken.
+    pub(super) fn push_hashed(&mut self, frame: &OtlpFrame) {
+        self.push(frame);
+        self.hashed_frames = self.frames.len();
+    }
+
+    /// The hashes of the series or streams that were added since the last call.
+    pub(super) fn take_hashes(&mut self) -> Vec<u64> {
+        let mut hashes = Vec::new();
+        for frame in &self.frames[self.hashed_frames..] {
+            if self.format == PayloadFormat::Prometheus {
+                if let Some(index) = index_cache::get_or_read(frame) {
+                    hashes.extend_from_slice(&index.hashes);
+                }
+            } else if let Ok(body) = frame.codec.decompress(&frame.bytes, frame.plain_length) {
+                hashes.extend(self.format.order(&body));
+            }
+        }
+        self.hashed_frames = self.frames.len();
+        hashes
+    }
+
+    /// Whether the backend might reject the earlier data as too old if this arrived first.
+    pub(super) fn is_far_ahead_of(&mut self, earlier: &mut Self) -> bool {
+        self.read_times();
+        earlier.read_times();
+        self.times.0.iter().any(|(scope, (_, newest))| {
+            let range = earlier.times.0.get(scope);
+            range.is_some_and(|(oldest, _)| newest.saturating_sub(*oldest) > LEAD_MAX)
+        })
+    }
+
+    /// Frees the frames and keeps their timestamps. The hashes must have been taken.
+    pub(super) fn release_frames(&mut self) {
+        self.read_times();
+        self.frames = Vec::new();
+        self.hashed_frames = 0;
+        self.timed_frames = 0;
+    }
+
+    fn read_times(&mut self) {
+        for frame in &self.frames[self.timed_frames..] {
+            self.times.add_frame(self.format, frame);
+        }
+        self.timed_frames = self.frames.len();
+    }
+}
+
+impl TimeRanges {
+    fn add_frame(&mut self, format: PayloadFormat, frame: &OtlpFrame) {
+        let body = || {
+            let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
+            body.unwrap_or_default()
+        };
+        match format {
+            PayloadFormat::Prometheus => {
+                let read = || Some(index_cache::get_or_read(frame)?.summary);
+                if let Some(summary) = index_cache::summary(frame).or_else(read) {
+                    for time in summary.earliest.into_iter().chain(summary.latest) {
+                        self.add(ALL_SERIES, Duration::from_millis(time.max(0) as u64));
+                    }
+                }
+            }
+            PayloadFormat::Otlp(Signal::Metrics) => {
+                for (_, times) in otlp_series::time_ranges(&body()) {
+                    self.add(ALL_SERIES, Duration::from_nanos(*times.start()));
+                    self.add(ALL_SERIES, Duration::from_nanos(*times.end()));
+                }
+            }
+            PayloadFormat::Otlp(Signal::Logs) => {
+                for resource in protos::resources(&body()) {
+                    let identity = xxh3_64(resource.identity());
+                    let records = resource.scopes().flat_map(|scope| scope.entries());
+                    for time in records.map(LogRecord::new).filter_map(record_timestamp) {
+                        self.add(identity, Duration::from_nanos(time));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn add(&mut self, scope: u64, time: Duration) {
+        let (oldest, newest) = self.0.entry(scope).or_insert((time, time));
+        *oldest = time.min(*oldest);
+        *newest = time.max(*newest);
     }
 }

@@ -74,14 +74,20 @@ struct QueuePeeker {
     records: VecDeque<(wal::Position, wal::Record)>,
 }
 
+/// Whether this many consecutive failures in this time may be caused by the data.
+pub(super) fn is_suspicious(
+    failure: &RetryableFailure,
+    (failures, failing_for): (u32, Duration),
+) -> bool {
+    failure.scope != FailureScope::Backend
+        && failures > 1
+        && (failure.cause.needs_operator() || failing_for >= FAILING_MIN)
+}
+
 impl BackendProber {
     /// Whether requests have failed for long enough to suspect their data.
     pub(super) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
-        let (failures, failing_for) = state.failing();
-        failure.scope != FailureScope::Backend
-            && state.has_saved()
-            && failures > 1
-            && (failure.cause.needs_operator() || failing_for >= FAILING_MIN)
+        state.saved_requests() > 0 && is_suspicious(failure, state.failing())
     }
 
     pub(super) fn is_due(&self, state: &RetryState) -> bool {
@@ -106,19 +112,24 @@ impl BackendProber {
         }
     }
 
-    /// How many probes of this round may overtake older samples. That loses them if an outage ends
-    /// just then, so it happens rarely, and only after a plain sender would have dropped them. Each
-    /// such round starts at the front, so a probe passes only records that have just failed.
-    fn overtaking_probes(&mut self, failure: &RetryableFailure, state: &RetryState) -> usize {
+    /// Whether the next round may overtake older samples. That loses them if an outage ends just then,
+    /// so it happens rarely, and only after a plain sender would have dropped them.
+    pub(super) fn may_overtake(&mut self, failure: &RetryableFailure, state: &RetryState) -> bool {
         let failing = state.failing();
         let is_used_up = |patience| patience::is_used_up(patience, failing);
-        let may_overtake = failure.cause.patience().is_some_and(is_used_up)
+        failure.scope == FailureScope::Items
+            && failure.cause.patience().is_some_and(is_used_up)
             && failing.1 >= 2 * self.overtook_after
-            && self.candidates.count(ProbeKind::Overtaking) > 0;
-        if !may_overtake {
+            && self.candidates.count(ProbeKind::Overtaking) > 0
+    }
+
+    /// How many probes of this round may overtake older samples. Each such round starts at the front,
+    /// so a probe passes only records that have just failed.
+    fn overtaking_probes(&mut self, failure: &RetryableFailure, state: &RetryState) -> usize {
+        if !self.may_overtake(failure, state) {
             return 0;
         }
-        self.overtook_after = failing.1;
+        self.overtook_after = state.failing().1;
         self.overtaking_rounds += 1;
         self.candidates.rewind(ProbeKind::Overtaking);
         FRONT_RECORDS * self.overtaking_rounds
@@ -165,6 +176,7 @@ impl QueueConsumer {
         let timing = prober.timing(failure);
         prober.last_round = Some(Instant::now());
         prober.rounds += 1;
+        state.retain_pending(&self.queue);
         self.find_candidates(prober, state).await;
 
         let format = self.sender.payload_format;
@@ -211,12 +223,18 @@ impl QueueConsumer {
 
         while bytes < SCAN_BYTES && prober.candidates.scan_position().is_some() {
             let first = peeker.next().await?;
+            if state
+                .request_start(first.position)
+                .is_some_and(|start| start < first.position)
+            {
+                continue;
+            }
             let order = self.order.as_ref();
             if order.is_some_and(|order| order.must_wait(&first.record)) {
                 return None;
             }
 
-            let (request, mut progress) = self.peek_request(&mut peeker, &first, state).await?;
+            let (request, mut progress) = self.peek_request(&first, state).await?;
             self.divert_held_origins(&request, &mut progress);
             bytes += request.plain_bytes();
 
@@ -233,7 +251,6 @@ impl QueueConsumer {
     /// The failed request that starts with this record, or else the record as a request of its own.
     async fn peek_request(
         &self,
-        peeker: &mut QueuePeeker,
         first: &wal::Entry,
         state: &RetryState,
     ) -> Option<(MergedRequest, RequestProgress)> {
@@ -245,13 +262,13 @@ impl QueueConsumer {
             return Some((request, progress));
         };
 
-        while Some(request.last()) < progress.last {
-            request.append(&peeker.next().await?).ok()?;
+        if progress.records.len() > 1 {
+            request = self.reread(progress).await?;
         }
         (request.items() == progress.request_items()).then(|| (request, progress.clone()))
     }
 
-    /// Sends a probe. Returns `None` if its data is no longer pending.
+    /// Sends a probe. Returns `None` if its data is no longer pending, or must wait for a requested delay.
     async fn send_probe(
         &self,
         kind: ProbeKind,
@@ -260,11 +277,17 @@ impl QueueConsumer {
     ) -> Option<ProbeResult> {
         let sender = &self.sender;
         let format = sender.payload_format;
+        let start = state
+            .request_start(candidate.record)
+            .unwrap_or(candidate.record);
+        if state.retry_at(start) > Some(Instant::now()) {
+            return None;
+        }
         let _permit = sender.permits.acquire(candidate.request_bytes).await;
 
-        let mut peeker = QueuePeeker::new(&self.queue, state.request_start(candidate.record));
+        let mut peeker = QueuePeeker::new(&self.queue, start);
         let first = peeker.next().await?;
-        let (request, mut saved) = self.peek_request(&mut peeker, &first, state).await?;
+        let (request, mut saved) = self.peek_request(&first, state).await?;
         let (_, span) = request
             .positions()
             .find(|(record, _)| *record == candidate.record)?;
@@ -313,7 +336,7 @@ impl QueueConsumer {
         // Any other response recurs when the data has its turn, as does a failure of remaining items.
         if is_final {
             let _ = sender.handle_response(response, &request, &mut progress, sub);
-            progress.last = Some(request.last());
+            progress.records = request.record_positions();
             state.record_reached(request.last());
             state.save(first.position, progress);
         } else if is_accepted {

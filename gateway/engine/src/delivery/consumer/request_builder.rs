@@ -1,11 +1,18 @@
-//! Reads records from the WAL and merges them into requests. A retried request keeps its bounds.
+//! Reads records from the WAL into the [window](super::window), until a request can be sent. A
+//! retried request keeps its records.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
+use super::{
+    QueueConsumer,
+    dispatcher::{DispatchEnd, sleep_until_some},
+    merged_request::MergedRequest,
+    retry::RetryState,
+    window::{OpenBatch, RequestWindow, WindowBody, limits::WindowLimits},
+};
 use crate::{
     batch::Codec,
     delivery::{
@@ -19,6 +26,9 @@ const BEHIND_RECORDS: u64 = 32;
 
 /// A pessimistic rate of decompressing, merging and compressing, in bytes per second.
 const RECOMPRESSION_RATE: f64 = 20e6;
+
+/// From this latency on, it is worth the CPU time to find data that can be sent concurrently.
+const SLOW_RESPONSE: Duration = Duration::from_millis(25);
 
 /// How long to wait for a record that is read from disk again. It may have been evicted.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,90 +46,97 @@ impl From<wal::Error> for ReadError {
     }
 }
 
-/// A request that is being built.
-struct PartialRequest {
-    request: MergedRequest,
-    /// Its progress, if it is a retry.
-    saved: Option<RequestProgress>,
-    /// When it stops waiting for more records.
-    deadline: Instant,
-    /// Whether records are merged even if they could be forwarded without recompression.
-    recompresses: bool,
+/// What the requests in flight leave for the next one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendCapacity {
+    pub(super) plain_bytes: u64,
+    pub(super) memory_bytes: u64,
+    /// Until then, the next request waits for them because the backend is fast.
+    pub(super) serial_until: Option<Instant>,
 }
 
-/// A queue's reader, and the records that were read but not sent.
-pub(super) struct RequestBuilder {
+/// A queue's reader, and the records that were read but not completed.
+pub(super) struct RequestBuilder<'a> {
+    consumer: &'a QueueConsumer,
     reader: wal::Reader,
-    partial: Option<PartialRequest>,
-    /// A record that did not fit into the previous request, or that waits for another node.
+    pub(super) window: RequestWindow<'a>,
+    limits: WindowLimits,
+    /// A record that is not in the window yet, for example because it waits for another node.
     next: Option<wal::Entry>,
+    /// A request that failed before this reader started, and all its records, while they are read.
+    restoring: Option<(Box<MergedRequest>, Arc<[wal::Position]>)>,
     /// When the next request may be sent if it is not full.
     due: Instant,
     /// Whether the next request was complete before it was dropped from memory.
     is_rereading: bool,
-    /// How long the last response took, counted from the start of the newest request.
+    /// Whether a complete request waits for an earlier one.
+    is_blocked: bool,
+    /// How long the last response took, counted from the start of the newest request, and of its own.
     pub(super) response_time: Duration,
+    pub(super) latency: Duration,
 }
 
-impl RequestBuilder {
-    pub(super) fn new(reader: wal::Reader) -> Self {
+impl<'a> RequestBuilder<'a> {
+    pub(super) fn new(consumer: &'a QueueConsumer, reader: wal::Reader) -> Self {
         Self {
+            consumer,
             reader,
-            partial: None,
+            window: RequestWindow::new(consumer),
+            limits: WindowLimits::new(consumer),
             next: None,
+            restoring: None,
             due: Instant::now(),
             is_rereading: false,
+            is_blocked: false,
             response_time: Duration::ZERO,
+            latency: Duration::ZERO,
         }
     }
 
-    /// Builds the next request and waits for a permit to send it. The queue `is_idle` if it has no
-    /// request in flight. Cancel safe.
+    /// Waits for a request that may be sent, and for its permit. `capacity` is `None` if the queue
+    /// has no request in flight. Cancel safe.
     pub(super) async fn next_request(
         &mut self,
-        consumer: &QueueConsumer,
         state: &mut RetryState,
-        is_idle: bool,
-    ) -> Result<(MergedRequest, RequestProgress, RequestPermit), ReadError> {
+        capacity: Option<SendCapacity>,
+    ) -> Result<(MergedRequest, RequestProgress, RequestPermit), DispatchEnd> {
+        let consumer = self.consumer;
         let permits = &consumer.sender.permits;
-        let permit = loop {
-            self.build(consumer, state).await?;
+        let (index, permit) = loop {
+            let (index, bytes) = self.prepare(state, capacity).await?;
 
             let tenants = consumer.ctx.services().tenants();
             let weight = tenants.weight(&consumer.sender.key.tenant);
-            let partial = self.partial.as_ref().ok_or(wal::Error::Closed)?;
-            let bytes = partial.request.memory_bytes(consumer.sender.body_codec());
             let rank = consumer.sender.uplink_rank();
             let mut turn = pin!(permits.acquire_weighted(bytes, weight, rank));
             // The permits already limit the number of queues that have a request in flight.
-            if !is_idle {
-                break turn.await;
+            if capacity.is_some() {
+                break (index, turn.await);
             }
             if let Some(permit) = turn.as_mut().now_or_never() {
-                break permit;
+                break (index, permit);
             }
             if let Some(_memory) = permits.try_reserve_waiting(bytes) {
-                break turn.await;
+                break (index, turn.await);
             }
 
             // Any number of tenants can wait for a slow backend, so the rest wait without their data.
-            self.partial = None;
+            self.window = RequestWindow::new(consumer);
+            self.limits = WindowLimits::new(consumer);
             self.next = None;
             self.is_rereading = true;
             self.reader.rewind();
             let permit = turn.await;
-            if let Ok(built) = timeout(READ_TIMEOUT, self.build(consumer, state)).await {
-                built?;
-                break permit;
+            if let Ok(prepared) = timeout(READ_TIMEOUT, self.prepare(state, None).boxed()).await {
+                break (prepared?.0, permit);
             }
         };
 
         self.is_rereading = false;
         self.due = Instant::now() + consumer.merge_interval();
-        let PartialRequest { request, saved, .. } =
-            self.partial.take().ok_or(wal::Error::Closed)?;
-        let progress = match saved {
-            Some(saved) if saved.request_items() == request.items() => saved,
+        let request = self.window.start(index).ok_or(DispatchEnd::Outdated)?;
+        let progress = match state.saved(request.first_position()) {
+            Some(saved) if saved.request_items() == request.items() => saved.clone(),
             // Records were evicted from it, so the saved ranges no longer apply.
             Some(saved) if saved.reached_backend => {
                 consumer.sender.plan(&request, SendState::MaybeStored)
@@ -132,160 +149,266 @@ impl RequestBuilder {
         Ok((request, progress, permit))
     }
 
-    /// Reads the records of the next request. Cancel safe.
-    async fn build(
+    /// Loads the next request, and returns its index in the window and its size in memory.
+    async fn prepare(
         &mut self,
-        consumer: &QueueConsumer,
         state: &mut RetryState,
-    ) -> Result<(), ReadError> {
-        if self.partial.is_none() {
-            let first = self.first_record(consumer).await?;
-            let request = consumer.start_request(&first)?;
-            let saved = state.resume(first.position);
-            let merging = request.first().merging.or(consumer.settings.merging);
-            let shared_log = consumer.ctx.services().shared_log();
-            let deadline = match (&saved, merging) {
-                (Some(_), _) => Instant::now() + READ_TIMEOUT,
-                (None, _) if self.is_rereading => Instant::now(),
-                // A shared log copies more of its backlog only after these records are delivered.
-                (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
-                // Parked records have already waited for a batch.
-                (None, Some(merging)) if !consumer.slot.location.is_bypassed() => {
-                    Instant::now() + Duration::from_millis(merging.wait_milliseconds)
+        capacity: Option<SendCapacity>,
+    ) -> Result<(usize, u64), DispatchEnd> {
+        let consumer = self.consumer;
+        let serial_until = capacity.and_then(|capacity| capacity.serial_until);
+        let index = self.read_until_ready(state, serial_until).await?;
+        self.reader.persist_watermark().await;
+
+        let body = self.window.body_mut(index);
+        if let WindowBody::Unloaded(records) = body {
+            let entries = consumer.read_again(records).boxed().await?;
+            // Another queue may have received older data during the wait.
+            let has_turn = |first| consumer.until_ordered(first).now_or_never().is_some();
+            if entries.len() == records.len()
+                && entries.first().is_some_and(has_turn)
+                && let Some(mut request) = consumer.assemble(&entries)
+            {
+                if state.saved(request.first_position()).is_none() {
+                    request.check_time_order();
                 }
-                (None, _) => self.due,
-            };
-            self.partial = Some(PartialRequest {
-                recompresses: self.is_limited_by_latency(consumer, &request),
-                request,
-                saved,
-                deadline,
-            });
+                *body = WindowBody::Loaded(Box::new(request));
+            }
+        }
+        let WindowBody::Loaded(request) = body else {
+            return Err(DispatchEnd::Outdated);
+        };
+        if state.dissolve_if_above_burst(request.first_position()) {
+            return Err(DispatchEnd::Outdated);
         }
 
-        self.fill(consumer, state).await?;
-        self.reader.persist_watermark().await;
+        let bytes = consumer.sender.memory_bytes(request);
+        let exceeds = |free: SendCapacity| {
+            bytes > free.memory_bytes || request.plain_bytes() > free.plain_bytes
+        };
+        if capacity.is_some_and(exceeds) {
+            // The dispatcher calls again after the next response.
+            std::future::pending::<()>().await;
+        }
+        Ok((index, bytes))
+    }
+
+    /// Reads until the window has a request that may be sent, and returns its index.
+    async fn read_until_ready(
+        &mut self,
+        state: &RetryState,
+        serial_until: Option<Instant>,
+    ) -> Result<usize, ReadError> {
+        loop {
+            if self.restoring.is_some() {
+                self.restore(state).boxed().await?;
+            }
+            let mut scan = self.window.scan(state, false, serial_until);
+            if let Some(index) = scan.next {
+                return Ok(index);
+            }
+
+            self.is_blocked = scan.is_blocked;
+            let mut may_read = !scan.is_barred
+                && (!scan.is_blocked || self.latency >= SLOW_RESPONSE || self.window.has_failed());
+            if may_read && !self.limits.has_space(&self.window) {
+                if self.window.close_oldest_batch() {
+                    continue;
+                }
+                may_read = false;
+            }
+
+            if may_read {
+                if self.try_read(state)? {
+                    tokio::task::coop::consume_budget().await;
+                    continue;
+                }
+                scan = self.window.scan(state, true, serial_until);
+                if let Some(index) = scan.next {
+                    return Ok(index);
+                }
+            } else {
+                self.reader.persist_watermark().await;
+            }
+
+            tokio::select! {
+                biased;
+                read = self.wait_for_record(state), if may_read => read?,
+                () = sleep_until_some(scan.wake_at) => {}
+            }
+        }
+    }
+
+    /// Adds a record to the window if that needs no waiting, and returns whether it did.
+    fn try_read(&mut self, state: &RetryState) -> Result<bool, ReadError> {
+        while self.next.is_none()
+            && let Some(entry) = self.reader.try_next()?
+        {
+            self.next = self.window.unless_restored(entry, state);
+        }
+        let Some(entry) = self.next.take() else {
+            return Ok(false);
+        };
+
+        if state.saved(entry.position).is_none() && self.window.merge(&entry, state) {
+            return Ok(true);
+        }
+        if self.consumer.until_turn(&entry).now_or_never().is_some() {
+            self.begin_request(&entry, state)?;
+            return Ok(true);
+        }
+
+        self.next = Some(entry);
+        self.window.close_batches(usize::MAX);
+        Ok(false)
+    }
+
+    /// Waits for a new record, or for the turn of the one that was read. Cancel safe.
+    async fn wait_for_record(&mut self, state: &RetryState) -> Result<(), ReadError> {
+        let Some(entry) = self.next.clone() else {
+            let entry = self.reader.next().await?;
+            self.next = self.window.unless_restored(entry, state);
+            return Ok(());
+        };
+        self.consumer.until_turn(&entry).boxed().await;
+        self.next = None;
+        self.begin_request(&entry, state)
+    }
+
+    fn begin_request(&mut self, first: &wal::Entry, state: &RetryState) -> Result<(), ReadError> {
+        let consumer = self.consumer;
+        let mut request = consumer.start_request(first)?;
+        if let Some(saved) = state.saved(first.position) {
+            self.restoring = Some((Box::new(request), saved.records.clone()));
+            return Ok(());
+        }
+
+        let shared_log = consumer.ctx.services().shared_log();
+        let deadline = match request.first().merging.or(consumer.settings.merging) {
+            _ if self.is_rereading => Instant::now(),
+            // A shared log copies more of its backlog only after these records are delivered.
+            Some(_) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
+            // Parked records have already waited for a batch.
+            Some(merging) if !consumer.slot.location.is_bypassed() => {
+                Instant::now() + Duration::from_millis(merging.wait_milliseconds)
+            }
+            _ => self.due,
+        };
+        let codec = if self.is_limited_by_latency(&request) {
+            Codec::Identity
+        } else {
+            consumer.sender.body_codec()
+        };
+
+        let due_bytes = request.bytes_max;
+        if self.latency >= SLOW_RESPONSE {
+            request.bytes_max = due_bytes.max(consumer.sharded_bytes_max());
+        }
+        let batch = OpenBatch {
+            deadline,
+            due_bytes,
+            codec,
+        };
+        self.window.push(request, Some(batch), false);
         Ok(())
     }
 
     /// Whether an ordered queue is behind, and waits longer for a response than recompressing a
     /// record takes. Without merging, it would deliver only one record per round trip.
-    fn is_limited_by_latency(&self, consumer: &QueueConsumer, request: &MergedRequest) -> bool {
+    fn is_limited_by_latency(&self, request: &MergedRequest) -> bool {
         request.payload_format.is_ordered()
             && self.response_time.as_secs_f64() * RECOMPRESSION_RATE > request.plain_bytes() as f64
-            && consumer.queue.pending_records() >= BEHIND_RECORDS
+            && (self.is_blocked || self.consumer.queue.pending_records() >= BEHIND_RECORDS)
     }
 
-    /// Reads the first record of a request, once no other node has older samples to deliver. The wait
-    /// holds no permit, because that node may in turn be waiting for another queue. Cancel safe.
-    async fn first_record(&mut self, consumer: &QueueConsumer) -> Result<wal::Entry, wal::Error> {
-        if self.next.is_none() {
-            self.next = Some(self.reader.next().await?);
-        }
-        if let Some((order, first)) = consumer.order.as_ref().zip(self.next.as_ref()) {
-            let queue = consumer.queue.name();
-            order.wait_for_turn(queue, &first.record).await;
-        }
-        let slot = &consumer.slot;
-        if slot.location.is_parked()
-            && let Some(deadline) = slot.pair.parked.not_before(slot.location)
-        {
-            sleep_until(deadline).await;
-        }
-        self.next.take().ok_or(wal::Error::Closed)
-    }
-
-    /// Adds records to the partial request until it is complete or its deadline has passed.
-    async fn fill(
-        &mut self,
-        consumer: &QueueConsumer,
-        state: &RetryState,
-    ) -> Result<(), ReadError> {
-        let merging = consumer.settings.merging;
-        let codec = consumer.sender.body_codec();
-        let shutdown = consumer.ctx.services().shutdown();
-
-        while let Some(partial) = &mut self.partial
-            && self.next.is_none()
-        {
-            let codec = if partial.recompresses {
-                Codec::Identity
-            } else {
-                codec
-            };
-            let request = &mut partial.request;
-            let last = partial.saved.as_ref().and_then(|saved| saved.last);
-            let is_complete = match last {
-                Some(last) => request.last() >= last,
-                None => request.is_full(codec, merging),
-            };
-            if is_complete {
-                break;
+    /// Reads the rest of a failed request, and adds it to the window. Consecutive records come from
+    /// the reader, which protects them from eviction. Cancel safe.
+    async fn restore(&mut self, state: &RetryState) -> Result<(), ReadError> {
+        while let Some((request, records)) = &mut self.restoring {
+            let rest = &records[records.partition_point(|record| *record <= request.last())..];
+            let Some(expected) = rest.first() else { break };
+            if self.next.is_none() && self.consumer.queue.is_pending(*expected) {
+                let entry = timeout(READ_TIMEOUT, self.reader.next())
+                    .await
+                    .ok()
+                    .transpose()?;
+                self.next = entry.and_then(|entry| self.window.unless_restored(entry, state));
             }
 
-            let entry = match self.reader.try_next()? {
-                Some(entry) => entry,
-                None if Instant::now() >= partial.deadline => break,
-                None => tokio::select! {
-                    biased;
-                    entry = timeout_at(partial.deadline, self.reader.next()) => match entry {
-                        Ok(entry) => entry?,
-                        Err(_) => break,
-                    },
-                    () = shutdown.draining(), if last.is_none() => break,
-                },
-            };
-
-            let is_added = match last {
-                Some(last) => entry.position <= last && request.append(&entry).is_ok(),
-                None => {
-                    consumer
-                        .order
-                        .as_ref()
-                        .is_none_or(|order| order.may_merge(request.first(), &entry.record))
-                        && state.may_merge(request.first_position(), entry.position)
-                        && request.add(&entry, codec, merging)
-                }
-            };
-            if !is_added {
-                self.next = Some(entry);
+            if let Some(entry) = self.next.take_if(|entry| entry.position == *expected) {
+                request.append(&entry).map_err(ReadError::NewerVersion)?;
+                continue;
             }
+            for entry in self.consumer.read_again(rest).await? {
+                request.append(&entry).map_err(ReadError::NewerVersion)?;
+            }
+            self.next.take_if(|entry| rest.contains(&entry.position));
+            break;
+        }
+
+        if let Some((request, _)) = self.restoring.take() {
+            self.window.push(*request, None, true);
         }
         Ok(())
     }
 }
 
 impl QueueConsumer {
+    /// Waits until no other queue or node has older samples to deliver. The wait holds no permit,
+    /// because that node may in turn be waiting for another queue. Cancel safe.
+    async fn until_ordered(&self, first: &wal::Entry) {
+        if let Some(order) = &self.order {
+            order.wait_for_turn(self.queue.name(), &first.record).await;
+        }
+    }
+
+    /// Waits until a request may begin with this record. Cancel safe.
+    async fn until_turn(&self, first: &wal::Entry) {
+        self.until_ordered(first).await;
+        let slot = &self.slot;
+        if slot.location.is_parked()
+            && let Some(deadline) = slot.pair.parked.not_before(slot.location)
+            && deadline > Instant::now()
+        {
+            sleep_until(deadline).await;
+        }
+    }
+
     /// Starts a request with its first record.
     pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
-        let shared_bytes = self.ctx.services().memory().plan().merged_requests;
-        let bytes_max = self
-            .settings
-            .merge_bytes_max
-            .min(self.sender.permits.merge_bytes(shared_bytes))
-            .min(self.sender.merge_bytes())
-            .min(self.sender.limits.bytes_max().unwrap_or(u64::MAX));
+        let bytes_max = self.request_bytes_max().min(self.merge_bytes_available());
         MergedRequest::new(self.sender.payload_format, bytes_max, first)
             .map_err(ReadError::NewerVersion)
     }
 
-    /// Rebuilds the request that starts with `first` and has this progress. Returns `None` if it
-    /// cannot be read in full.
-    pub(super) async fn reread(
-        &self,
-        reader: &mut wal::Reader,
-        first: &wal::Entry,
-        progress: &RequestProgress,
-    ) -> Option<MergedRequest> {
+    /// Reads those of these records that a reader has returned and that are still pending.
+    async fn read_again(&self, records: &[wal::Position]) -> Result<Vec<wal::Entry>, ReadError> {
+        let (queue, records) = (self.queue.clone(), records.to_vec());
+        let read = wal::spawn_blocking(move || queue.read_again(&records)).await;
+        let entry = |(position, record)| wal::Entry {
+            position,
+            record,
+            replayed: false,
+        };
+        Ok(read
+            .unwrap_or(Err(wal::Error::Closed))?
+            .into_iter()
+            .map(entry)
+            .collect())
+    }
+
+    fn assemble(&self, entries: &[wal::Entry]) -> Option<MergedRequest> {
+        let (first, rest) = entries.split_first()?;
         let mut request = self.start_request(first).ok()?;
-        while request.last() < progress.last.unwrap_or(first.position) {
-            request.append(&read_pending(reader).await?).ok()?;
+        for entry in rest {
+            request.append(entry).ok()?;
         }
+        Some(request)
+    }
+
+    /// Rebuilds a failed request. Returns `None` if it cannot be read in full; its retry reports why.
+    pub(super) async fn reread(&self, progress: &RequestProgress) -> Option<MergedRequest> {
+        let request = self.assemble(&self.read_again(&progress.records).await.ok()?)?;
         (request.items() == progress.request_items()).then_some(request)
     }
-}
-
-/// Reads a record that is known to be in the queue.
-pub(super) async fn read_pending(reader: &mut wal::Reader) -> Option<wal::Entry> {
-    timeout(READ_TIMEOUT, reader.next()).await.ok()?.ok()
 }

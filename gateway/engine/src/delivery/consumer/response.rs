@@ -120,6 +120,9 @@ impl RequestSender {
         self.health.record_accepted(had_failed);
         let parked = &self.slot.pair.parked;
         parked.record_accepted();
+        if self.slot.location.is_parked() {
+            parked.record_delivery();
+        }
         if had_failed {
             parked.restart_patience(self.slot.location);
         }

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use transport::backoff::Backoff;
 
-use super::concurrency::AdaptiveConcurrency;
+use super::{concurrency::AdaptiveConcurrency, streak::FailureStreak};
+use crate::batch::Signal;
 use crate::delivery::{
     RetryCause,
     bisect::{progress::RequestProgress, sub_request::SendState},
@@ -32,6 +33,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The jitter added to `Retry-After`, because the backend gives all nodes the same delay.
 const RETRY_AFTER_JITTER: f64 = 0.1;
+
+/// For how long after the last rate limit a backlog is not merged, once that has exceeded the burst.
+const SMALL_BURST_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Why a request must be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,9 +73,21 @@ pub(crate) struct RetryState {
     /// No request from this position on has reached the backend.
     reached: wal::Position,
     limit: Arc<AdaptiveConcurrency>,
-    /// Consecutive failures, and when the first of them occurred.
+    /// Consecutive backoffs of the whole queue, and when its requests began to fail.
     failures: u32,
     failing_since: Option<Instant>,
+    pub(super) streak: FailureStreak,
+    /// Whether a request's own backoff has preceded the first one of the queue.
+    pub(super) has_backed_off: bool,
+    /// The backend's count of accepted requests at the last failure.
+    pub(super) accepted_at_failure: u64,
+    /// The deliveries of the parked queues when passing requests last showed that some data fails.
+    pub(super) parked_deliveries: Option<u64>,
+    /// Whether the ledger lists the queue as failing.
+    pub(super) is_reported: bool,
+    /// When the failure of a single request was last logged.
+    pub(super) logged_at: Option<Instant>,
+    small_burst_until: Option<Instant>,
 }
 
 impl RetryableFailure {
@@ -104,18 +120,18 @@ impl RetryableFailure {
     }
 
     /// The component's health message, if only an operator can fix the cause.
-    pub(super) fn health_message(&self) -> Option<String> {
+    pub(super) fn health_message(&self, signal: Signal) -> Option<String> {
         let message = &self.message;
         match self.cause {
             RetryCause::Unready => Some(format!(
                 "cannot send: {message}; data stays queued until this is fixed"
             )),
             RetryCause::Denied => Some(format!(
-                "backend rejects all requests: {message}; delivery pauses until the credentials or \
+                "backend rejects all {signal}: {message}; delivery pauses until the credentials or \
                  the endpoint are fixed"
             )),
             RetryCause::Forbidden => Some(format!(
-                "backend rejects all data: {message}; delivery pauses until it accepts some; \
+                "backend rejects all {signal}: {message}; delivery pauses until it accepts some; \
                  check the credentials and the endpoint"
             )),
             _ => None,
@@ -166,6 +182,13 @@ impl RetryState {
             limit,
             failures: 0,
             failing_since: None,
+            streak: FailureStreak::default(),
+            has_backed_off: false,
+            accepted_at_failure: 0,
+            parked_deliveries: None,
+            is_reported: false,
+            logged_at: None,
+            small_burst_until: None,
         }
     }
 
@@ -179,19 +202,73 @@ impl RetryState {
         self.saved.get(&first)
     }
 
-    pub(super) fn has_saved(&self) -> bool {
-        !self.saved.is_empty()
+    pub(super) fn saved_requests(&self) -> usize {
+        self.saved.len()
     }
 
     pub(super) fn forget(&mut self, first: wal::Position) {
         self.saved.remove(&first);
     }
 
-    /// Returns the saved progress of the request that starts at this record, and discards that of
-    /// earlier requests, which have been resumed or have left the queue.
-    pub(super) fn resume(&mut self, first: wal::Position) -> Option<RequestProgress> {
-        self.saved = self.saved.split_off(&first);
-        self.saved(first).cloned()
+    /// Forgets the requests that were evicted.
+    pub(super) fn retain_pending(&mut self, queue: &wal::Queue) {
+        self.saved.retain(|first, _| queue.is_pending(*first));
+    }
+
+    /// When the retry of the request that starts at this record is due.
+    pub(super) fn retry_at(&self, first: wal::Position) -> Option<Instant> {
+        self.saved(first)?.failures.retry_at
+    }
+
+    /// Makes all retries due, at the start of a drain.
+    pub(super) fn cancel_delays(&mut self) {
+        self.streak.end_pause();
+        for progress in self.saved.values_mut() {
+            progress.failures.retry_at = None;
+        }
+    }
+
+    /// Ends the backoff of the suspects that failed before the successful request with this number
+    /// started. Returns the last of their records.
+    pub(super) fn confirm_suspects(&mut self, number: u64) -> Option<wal::Position> {
+        let mut last = None;
+        for progress in self.saved.values_mut() {
+            if progress
+                .failures
+                .suspect_from
+                .take_if(|from| *from <= number)
+                .is_some()
+            {
+                progress.failures.end_backoff();
+                last = last.max(progress.records.last().copied());
+            }
+        }
+        last
+    }
+
+    /// Forgets a request that exceeds the burst of a rate limit, and returns whether it did. Halving
+    /// it would take one requested delay for each step, and for each part.
+    pub(super) fn dissolve_if_above_burst(&mut self, first: wal::Position) -> bool {
+        let is_above = self
+            .saved(first)
+            .is_some_and(|saved| saved.failures.is_above_burst);
+        if is_above {
+            self.forget(first);
+            self.small_burst_until = Some(Instant::now() + SMALL_BURST_LIFETIME);
+        }
+        is_above
+    }
+
+    /// Whether a backlog is sent in the batches in which it arrived.
+    pub(super) fn has_small_burst(&self) -> bool {
+        self.small_burst_until
+            .is_some_and(|until| until > Instant::now())
+    }
+
+    pub(super) fn record_rate_limit(&mut self) {
+        if self.has_small_burst() {
+            self.small_burst_until = Some(Instant::now() + SMALL_BURST_LIFETIME);
+        }
     }
 
     /// The state of a request that starts at this record and has no saved progress.
@@ -203,22 +280,26 @@ impl RetryState {
         }
     }
 
-    /// Whether a record may be merged into a new request that starts at `first`.
-    pub(super) fn may_merge(&self, first: wal::Position, next: wal::Position) -> bool {
-        self.initial_state(first) == self.initial_state(next) && !self.saved.contains_key(&next)
-    }
-
     /// Records that the backend may hold records up to and including this one.
     pub(super) fn record_reached(&mut self, last: wal::Position) {
         let end = wal::Position::from_sequence(last.sequence() + 1);
         self.reached = self.reached.max(end);
     }
 
-    /// The first record of the saved request that includes this record, or else the record itself.
-    pub(super) fn request_start(&self, record: wal::Position) -> wal::Position {
-        let earlier = self.saved.range(..=record).next_back();
-        let including = earlier.filter(|(_, progress)| progress.last >= Some(record));
-        including.map_or(record, |(first, _)| *first)
+    /// The first record of the saved request that includes this record.
+    pub(super) fn request_start(&self, record: wal::Position) -> Option<wal::Position> {
+        let mut earlier = self.saved.range(..=record);
+        let including =
+            earlier.rfind(|(_, progress)| progress.records.binary_search(&record).is_ok());
+        including.map(|(first, _)| *first)
+    }
+
+    /// For how long no request has succeeded since one failed.
+    pub(super) fn streak_duration(&self) -> Duration {
+        self.streak
+            .since()
+            .map(|since| since.elapsed())
+            .unwrap_or_default()
     }
 
     /// The position from which on no request has reached the backend.
@@ -235,16 +316,29 @@ impl RetryState {
     /// Records a success. Returns the length of the outage that it ends, if any.
     pub(super) fn succeeded(&mut self) -> Option<Duration> {
         self.failures = 0;
+        self.streak.record_success();
         let outage = self.failing_since.take().map(|since| since.elapsed());
         self.limit.succeeded(outage);
         outage
     }
 
+    /// Records a backoff of the whole queue, which replaces those of its requests.
     pub(super) fn failed(&mut self, failure: &RetryableFailure) {
+        // The second failure of a streak has lowered the limit already.
+        let is_first = self.failures == 0 && self.streak.failures() < 2;
         self.limit
-            .failed(self.failures == 0 && !failure.cause.needs_operator());
-        self.failures = self.failures.saturating_add(1);
-        self.failing_since.get_or_insert_with(Instant::now);
+            .failed(is_first && !failure.cause.needs_operator());
+        let backoffs = 1 + u32::from(std::mem::take(&mut self.has_backed_off));
+        self.failures = self.failures.saturating_add(backoffs);
+        self.failing_since
+            .get_or_insert(self.streak.since().unwrap_or_else(Instant::now));
+
+        self.parked_deliveries = None;
+        self.streak.end_pause();
+        for progress in self.saved.values_mut() {
+            progress.failures.end_backoff();
+            progress.failures.suspect_from = None;
+        }
         if failure.cause.needs_operator() {
             self.restart_deadlines();
         }
@@ -253,6 +347,7 @@ impl RetryState {
     /// Records that an operator has resumed delivery.
     pub(super) fn resumed(&mut self) {
         self.failing_since = None;
+        self.streak.record_success();
         self.restart_deadlines();
     }
 
@@ -263,19 +358,18 @@ impl RetryState {
         }
     }
 
-    /// Removes the requests that the retry settings give up on, each with its first record and the
-    /// reason.
+    /// Removes the requests that the retry settings give up on, each with the reason.
     pub(super) fn take_expired(
         &mut self,
         retry: &RetryPolicy,
-    ) -> Vec<(wal::Position, RequestProgress, &'static str)> {
+    ) -> Vec<(RequestProgress, &'static str)> {
         let reason = |(first, progress): (&wal::Position, &RequestProgress)| {
             Some((*first, retry.gives_up(progress.since)?))
         };
         let expired: Vec<_> = self.saved.iter().filter_map(reason).collect();
         expired
             .into_iter()
-            .filter_map(|(first, reason)| Some((first, self.saved.remove(&first)?, reason)))
+            .filter_map(|(first, reason)| Some((self.saved.remove(&first)?, reason)))
             .collect()
     }
 }

@@ -83,14 +83,34 @@ impl RequestSender {
         }
     }
 
-    /// The progress of a new request, with the size at which it is split.
-    pub(super) fn plan(&self, request: &MergedRequest, initial: SendState) -> RequestProgress {
+    /// The uncompressed size above which a request is split.
+    fn split_bytes(&self) -> Option<u64> {
         let link_limit = self.uplink_window().map(|window| window.saturating_mul(2));
         let link_limit = link_limit.or_else(|| self.link.split_bytes());
-        let limit = link_limit.into_iter().chain(self.limits.bytes_max()).min();
+        link_limit.into_iter().chain(self.limits.bytes_max()).min()
+    }
 
+    /// The memory that a request holds while it is in flight. Splitting decompresses it.
+    pub(super) fn memory_bytes(&self, request: &MergedRequest) -> u64 {
+        let is_split = self
+            .split_bytes()
+            .is_some_and(|max| request.plain_bytes() > max)
+            || self
+                .limits
+                .items_max(request)
+                .is_some_and(|max| request.items() > max);
+        if is_split {
+            request.plain_bytes()
+        } else {
+            request.memory_bytes(self.body_codec())
+        }
+    }
+
+    /// The progress of a new request, with the size at which it is split.
+    pub(super) fn plan(&self, request: &MergedRequest, initial: SendState) -> RequestProgress {
         let mut progress = RequestProgress::new(request.items(), initial);
-        progress.bytes_max = limit
+        progress.bytes_max = self
+            .split_bytes()
             .filter(|limit| request.plain_bytes() > *limit)
             .and_then(NonZeroU64::new);
         progress
@@ -98,6 +118,22 @@ impl RequestSender {
 }
 
 impl QueueConsumer {
+    /// The size of a merged request that the configuration and the backend allow.
+    pub(super) fn request_bytes_max(&self) -> u64 {
+        self.settings
+            .merge_bytes_max
+            .min(self.sender.limits.bytes_max().unwrap_or(u64::MAX))
+    }
+
+    /// The size of a merged request that the memory and the link allow.
+    pub(super) fn merge_bytes_available(&self) -> u64 {
+        let shared_bytes = self.ctx.services().memory().plan().merged_requests;
+        self.sender
+            .permits
+            .merge_bytes(shared_bytes)
+            .min(self.sender.merge_bytes())
+    }
+
     /// The minimum interval between requests that are not full.
     pub(super) fn merge_interval(&self) -> Duration {
         let QueueSettings { size, budget, .. } = &self.settings;

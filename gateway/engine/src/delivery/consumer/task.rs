@@ -9,8 +9,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     QueueConsumer,
     merged_request::{MergedRequest, interrupted},
-    order::OrderKeys,
     retry::RetryableFailure,
+    shards::split_by_stream,
 };
 use crate::delivery::{
     bisect::progress::{REQUEUED, RequestProgress},
@@ -21,8 +21,12 @@ use crate::delivery::{
 pub(super) struct OutgoingRequest {
     pub(super) request: MergedRequest,
     pub(super) progress: RequestProgress,
-    /// Its series or streams.
-    pub(super) keys: OrderKeys,
+    /// Counts the requests of the queue in the order in which they start.
+    pub(super) number: u64,
+    pub(super) started: Instant,
+    /// The items that were pending at the start.
+    pub(super) pending_items: u64,
+    pub(super) memory_bytes: u64,
 }
 
 /// A request whose task has ended, and the failure that left it unfinished, if any.
@@ -62,8 +66,11 @@ impl QueueConsumer {
         permit: RequestPermit,
     ) -> Result<(), RetryableFailure> {
         let sender = &self.sender;
-        if progress.last.replace(request.last()).is_none() {
+        if progress.records.is_empty() {
             request.split_off_late_samples(progress);
+            if progress.shards > 1 {
+                split_by_stream(request, progress);
+            }
         }
         progress.since.get_or_insert_with(Instant::now);
         self.divert_held_origins(request, progress);
@@ -77,6 +84,23 @@ impl QueueConsumer {
         sent?;
         self.write_dead_letters(request, progress).await;
         Ok(())
+    }
+
+    /// Drops what is left of a request that the retry settings give up on.
+    pub(super) async fn drop_request(
+        &self,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        reason: &'static str,
+    ) {
+        let component = self.ctx.id();
+        let items = progress.pending_items();
+        if self.may_log("drop") {
+            tracing::error!(%component, items, reason, "data dropped");
+        }
+        progress.drop_pending(reason);
+        self.write_dead_letters(request, progress).await;
+        self.acknowledge(request, progress);
     }
 
     /// Acknowledges the records of a completed request in the WAL.

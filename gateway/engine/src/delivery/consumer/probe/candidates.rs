@@ -12,16 +12,14 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::delivery::{
+    PayloadFormat,
     bisect::progress::RequestProgress,
     consumer::{
         log_times::line_timestamps,
         merged_request::{MergedRequest, items_within},
+        order::LEAD_MAX,
     },
 };
-
-/// How far a probe's timestamps may be ahead of pending data. Backends accept data that is up to an
-/// hour behind.
-const LEAD_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The records at the front of the queue, from which single items may be taken, and which may
 /// overtake older data whatever their timestamps.
@@ -179,15 +177,14 @@ impl ProbeCandidates {
             } else {
                 is_front && !format.is_ordered()
             };
+            // The failed shard of a Loki request can fill the front with the lines of one stream.
+            let has_items =
+                is_front || is_parked || is_other_client || format == PayloadFormat::Loki;
             let mut single_items = Vec::new();
             for item in items {
                 let is_oldest = self.origins.insert(key_of(item));
                 let may_pass = may_reorder && is_near(item);
-                if items.len() > 1
-                    && (is_front || is_parked || is_other_client)
-                    && (is_oldest || may_pass)
-                    && may_lead(item)
-                {
+                if items.len() > 1 && has_items && (is_oldest || may_pass) && may_lead(item) {
                     single_items.push(item - span.start);
                 }
             }
@@ -195,14 +192,21 @@ impl ProbeCandidates {
             single_items.sort_by_key(|item| xxh3_64(&item.to_le_bytes()));
             single_items.truncate(CANDIDATES_MAX / FRONT_RECORDS);
             single_items.truncate(CANDIDATES_MAX - self.items.len());
-            self.items
-                .extend(single_items.into_iter().map(|item| ProbeCandidate {
-                    record,
-                    items: item..item + 1,
-                    request_bytes: request.plain_bytes(),
-                }));
+            let mut single_items = single_items.into_iter().map(|item| ProbeCandidate {
+                record,
+                items: item..item + 1,
+                request_bytes: request.plain_bytes(),
+            });
+            // All items of the first record may be bad, so the others need not wait for each of them.
+            if is_front
+                && !is_parked
+                && let Some(item) = single_items.next()
+            {
+                self.items.push_front(item);
+            }
+            self.items.extend(single_items);
         }
-        self.scan_position = wal::Position::from_sequence(request.last().sequence() + 1);
+        self.scan_position = wal::Position::from_sequence(request.first_position().sequence() + 1);
     }
 }
 

@@ -112,6 +112,29 @@ fn record_of_the_only_client_that_keeps_failing_becomes_a_dead_letter() {
 }
 
 #[test]
+fn error_page_for_one_request_delays_its_series_only_for_the_patience() {
+    let cases = METRICS
+        .into_iter()
+        .flat_map(|protocol| [1, 20, 40].map(|series| (protocol, series)));
+    run_cases("case", cases, async |(protocol, bad_series)| {
+        let behaviour = BackendBehaviour {
+            on_poison: FailureMode::ProxyPage,
+            ..PROMETHEUS
+        };
+        let (mut gateway, _) = start(protocol, behaviour, true);
+        for second in 0..24 {
+            gateway.submit(0, 0..40, |_| false).await;
+            if second == 2 {
+                gateway.submit(0, 0..bad_series, |_| true).await;
+            }
+            sleep(SECOND).await;
+        }
+        assert_eq!(gateway.missing(0), [].into());
+        gateway.stop().await;
+    });
+}
+
+#[test]
 fn series_of_a_failed_shard_wait_until_the_wal_is_full_and_are_not_deleted() {
     clock::run(async {
         let pipeline = Pipeline {

@@ -1,0 +1,119 @@
+//! Finds the earlier requests that data must not pass.
+
+use protos::Signal;
+
+use super::{RequestWindow, WindowRequest, find_request};
+use crate::delivery::{
+    PayloadFormat,
+    consumer::{QueueConsumer, order::OrderKeys},
+};
+
+impl RequestWindow<'_> {
+    /// Brings the blockers of all requests up to date.
+    pub(super) fn index_keys(&mut self) {
+        if std::mem::replace(&mut self.is_indexed, true) || !self.format.is_ordered() {
+            return;
+        }
+        for index in 0..self.requests.len() {
+            let hashes = self.requests[index].keys.take_hashes();
+            if !hashes.is_empty() {
+                self.add_hashes(index, &hashes);
+            }
+        }
+    }
+
+    /// Makes a request the last holder of these series or streams.
+    pub(super) fn add_hashes(&mut self, index: usize, hashes: &[u64]) {
+        if self.holders.len() + hashes.len() > self.holders.capacity() {
+            self.holders
+                .retain(|_, holder| find_request(&self.requests, *holder).is_some());
+            self.holders.reserve(self.holders.len() + hashes.len());
+        }
+
+        let first = self.requests[index].first;
+        let previous = hashes
+            .iter()
+            .filter_map(|hash| self.holders.insert(*hash, first));
+        for blocker in sorted_set(previous) {
+            if let Some(earlier) = self.index_of(blocker).filter(|other| *other < index) {
+                // Its batch timeout would delay this request too.
+                self.requests[earlier].batch = None;
+                let holds = self.requests[earlier].holds_followers();
+                let request = &mut self.requests[index];
+                request.is_held |= holds;
+                if !request.blockers.contains(&blocker) {
+                    request.blockers.push(blocker);
+                }
+            }
+        }
+        self.requests[index].hashes += hashes.len() as u64;
+    }
+
+    /// The indexes of the last requests that have any of these series or streams, ascending.
+    pub(super) fn find_holders(&mut self, hashes: &[u64]) -> Vec<usize> {
+        self.index_keys();
+        let holders = sorted_set(
+            hashes
+                .iter()
+                .filter_map(|hash| self.holders.get(hash).copied()),
+        );
+        holders
+            .into_iter()
+            .filter_map(|holder| self.index_of(holder))
+            .collect()
+    }
+
+    pub(super) fn update_held(&mut self) {
+        for index in 0..self.requests.len() {
+            let blockers = self.requests[index].blockers.iter();
+            let is_held = blockers
+                .filter_map(|blocker| self.index_of(*blocker))
+                .any(|earlier| self.requests[earlier].holds_followers());
+            self.requests[index].is_held = is_held;
+        }
+    }
+
+    /// Whether sending a request could make an earlier one too old for the backend.
+    pub(super) fn is_far_ahead(&mut self, index: usize) -> bool {
+        let mut earlier = self.requests.range_mut(..=index);
+        earlier.next_back().is_some_and(|request| {
+            earlier.any(|other| other.is_outdated_by(&mut request.keys, self.consumer))
+        })
+    }
+}
+
+impl WindowRequest {
+    pub(super) fn holds_followers(&self) -> bool {
+        self.has_failed || self.is_held
+    }
+
+    /// Whether this data could become too old if newer data passed it. Timestamps are compared only
+    /// if it is delayed, so that a healthy queue forwards requests without decompression.
+    pub(super) fn is_outdated_by(
+        &mut self,
+        newer: &mut OrderKeys,
+        consumer: &QueueConsumer,
+    ) -> bool {
+        let sender = &consumer.sender;
+        let is_delayed = match sender.payload_format {
+            PayloadFormat::Otlp(Signal::Logs) => {
+                self.has_failed || sender.health.was_delayed(self.first)
+            }
+            format => format.has_series() && (self.has_failed || !self.is_in_flight()),
+        };
+        is_delayed && newer.is_far_ahead_of(&mut self.keys)
+    }
+}
+
+/// Neighbouring series usually have the same holder, so few positions are left to sort.
+fn sorted_set(positions: impl Iterator<Item = wal::Position>) -> Vec<wal::Position> {
+    let mut set = Vec::new();
+    for position in positions {
+        if set.last() != Some(&position) {
+            set.push(position);
+        }
+    }
+    set.sort_unstable();
+    set.dedup();
+    set
+}
