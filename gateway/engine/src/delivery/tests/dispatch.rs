@@ -128,7 +128,7 @@ impl DispatchFixture {
             _ => (PayloadFamily::Otlp, "logs"),
         };
         let mut rig = DeliveryFixture::in_folder(directory, &Arc::default(), settings.clone());
-        let name = QueueName::Fixed(rig.ctx.id().clone());
+        let name = QueueName::Known(rig.ctx.id().clone());
         rig.sender = Arc::new(QueueSender::for_family(
             family,
             name,
@@ -200,7 +200,7 @@ fn encode_item(format: PayloadFormat, origin: u64, item: u64) -> Bytes {
             let mut writer = loki::Writer::default();
             writer.entry((item * NANOSECONDS) as i64, "line", std::iter::empty());
             writer.end_stream(&format!("{{n=\"{origin}\"}}"));
-            writer.finish().0
+            writer.finish().0.into()
         }
         _ => logs([item * NANOSECONDS]),
     }

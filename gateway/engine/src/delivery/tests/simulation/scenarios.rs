@@ -113,7 +113,7 @@ fn backend_that_rejects_everything_pauses_the_queue() {
         }
         sleep(2 * MINUTE).await;
         assert!(
-            is_unhealthy(&gateway, "rejects all metrics"),
+            is_unhealthy(&gateway, "rejects all traces"),
             "{:?}",
             gateway.states
         );
