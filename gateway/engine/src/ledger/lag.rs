@@ -23,8 +23,8 @@ const RECENT: Duration = Duration::from_secs(60);
 /// Rates over a shorter time are noise.
 const WINDOW_MIN: Duration = Duration::from_secs(15);
 
-/// Output must exceed input by this factor, or noise would hide a backlog that never shrinks.
-const CATCH_UP_RATIO: f64 = 1.02;
+/// A backlog must shrink by this percentage of the input, or noise would hide a constant one.
+const CATCH_UP_PERCENT: u64 = 2;
 
 /// How far a queue is behind, and why.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,9 +44,15 @@ struct LagSample {
     time: Instant,
     accepted: u64,
     delivered: u64,
+    queued: u64,
 }
 
 impl LagSample {
+    fn has_shrunk_since(&self, earlier: &Self) -> bool {
+        100 * earlier.queued.saturating_sub(self.queued)
+            > CATCH_UP_PERCENT * self.accepted.saturating_sub(earlier.accepted)
+    }
+
     /// The accepted and the delivered items per second.
     fn rates_since(&self, earlier: &Self) -> (f64, f64) {
         let seconds = (self.time - earlier.time).as_secs_f64();
@@ -84,8 +90,7 @@ impl LagWindow {
         let (first, last) = (self.0.front()?, self.0.back()?);
         let is_catching_up = [first, self.first_within(RECENT, last.time)?]
             .into_iter()
-            .map(|earlier| last.rates_since(earlier))
-            .any(|(accepted, delivered)| delivered > CATCH_UP_RATIO * accepted);
+            .any(|earlier| last.has_shrunk_since(earlier));
         (last.time - first.time >= WINDOW_MIN && !is_catching_up).then(|| last.rates_since(first))
     }
 }
@@ -134,6 +139,7 @@ impl LagTracker {
                     time,
                     accepted: account.accepted,
                     delivered: account.delivered,
+                    queued: backlog.items,
                 };
                 window.push(sample, backlog.last_failure.is_some());
                 windows.insert(labels, window);
@@ -198,6 +204,7 @@ mod tests {
                     time,
                     accepted,
                     delivered,
+                    queued: 10_000 + accepted - delivered,
                 },
                 is_failing,
             );

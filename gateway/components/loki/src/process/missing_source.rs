@@ -24,8 +24,9 @@ impl SourceLocation {
     fn has_value(self, line: &PipelineLine, name: &str) -> bool {
         match self {
             Self::Extracted => line.extracted.text(name).is_some(),
+            // Structured metadata is often optional, so a null counts.
             Self::ExtractedOrLabel => {
-                Self::Extracted.has_value(line, name) || Self::Label.has_value(line, name)
+                line.extracted.get(name).is_some() || Self::Label.has_value(line, name)
             }
             Self::Label => line.labels.get(name).is_some(),
             Self::Metadata => line.entry.metadata.iter().any(|(key, _)| key == name),

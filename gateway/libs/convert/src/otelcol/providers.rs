@@ -278,10 +278,7 @@ impl ReferenceResolver<'_> {
             return Ok(ProvidedValue::Known(value));
         }
 
-        self.converter
-            .report
-            .unset_variables
-            .insert(name.to_owned());
+        self.converter.report.unset_variables.insert(name.clone());
         self.converter.report.warn(
             self.line,
             format!("the variable {name} is not set on this host"),
