@@ -52,7 +52,7 @@ fn write_targets(field: &Field, names: &[&str]) -> String {
 /// The example with these targets in place of its own.
 fn with_targets(example: &ReferenceExample, field: &Field, names: &[&str]) -> ReferenceExample {
     let statements = write_targets(field, names);
-    with_replaced(example, &["target", "targets", field.name], &statements)
+    with_replaced(example, &["target", "targets", &field.name], &statements)
 }
 
 /// The example with `statements` in place of the attributes and blocks that have these names.
