@@ -173,7 +173,10 @@ mod tests {
     use super::*;
     use crate::{
         batch::{BatchContext, Codec, OtlpFrame},
-        delivery::{consumer::merged_request::MergedRequest, record},
+        delivery::{
+            consumer::merged_request::{MergeCandidate, MergeFit, MergedRequest},
+            record,
+        },
     };
 
     fn encode_series(replica: &str) -> Vec<u8> {
@@ -236,7 +239,8 @@ mod tests {
             ("a,b", "b,a", false),
         ] {
             let mut request = MergedRequest::new(format, u64::MAX, &build_entry(first)).unwrap();
-            let is_added = request.add(&build_entry(next), Codec::Identity, None);
+            let next = MergeCandidate::new(request.payload_format, &build_entry(next)).unwrap();
+            let is_added = request.fit(&next, Codec::Identity, None) == MergeFit::Fits;
             assert_eq!(is_added, is_merged, "{first:?} and {next:?}");
         }
     }

@@ -45,7 +45,7 @@ pub(crate) struct MergedRequest {
 }
 
 /// A record that may be merged into one of several requests.
-pub(super) struct MergeCandidate {
+pub(crate) struct MergeCandidate {
     payload_format: PayloadFormat,
     position: wal::Position,
     pub(super) record: StoredRecord,
@@ -55,7 +55,7 @@ pub(super) struct MergeCandidate {
 
 /// Whether a record can be merged into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MergeFit {
+pub(crate) enum MergeFit {
     Fits,
     /// The request should be sent without it.
     Full,
@@ -64,7 +64,7 @@ pub(super) enum MergeFit {
 }
 
 impl MergeCandidate {
-    pub(super) fn new(
+    pub(crate) fn new(
         payload_format: PayloadFormat,
         entry: &wal::Entry,
     ) -> Result<Self, RecordError> {
@@ -151,7 +151,7 @@ impl MergedRequest {
     }
 
     /// Whether a later record can be merged into a request that is not full.
-    pub(super) fn fit(
+    pub(crate) fn fit(
         &mut self,
         candidate: &MergeCandidate,
         codec: Codec,

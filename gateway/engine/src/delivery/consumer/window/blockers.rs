@@ -95,13 +95,12 @@ impl WindowRequest {
         consumer: &QueueConsumer,
     ) -> bool {
         let sender = &consumer.sender;
-        let is_delayed = match sender.payload_format {
-            PayloadFormat::Otlp(Signal::Logs) => {
-                self.has_failed || sender.health.was_delayed(self.first)
-            }
-            format => format.has_series() && (self.has_failed || !self.is_in_flight()),
+        let is_delayed = || self.has_failed || sender.health.was_delayed(self.first);
+        let is_at_risk = match sender.payload_format {
+            PayloadFormat::Otlp(Signal::Logs) => is_delayed(),
+            format => format.has_series() && (!self.is_in_flight() || is_delayed()),
         };
-        is_delayed && newer.is_far_ahead_of(&mut self.keys)
+        is_at_risk && newer.is_far_ahead_of(&mut self.keys)
     }
 }
 
