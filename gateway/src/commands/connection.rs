@@ -32,7 +32,10 @@ impl ServerConnection {
     /// Like [`ServerConnection::new`], but a valid URL may have an `@` in its path or query.
     fn of_backend(url: &str, options: &ConnectionOptions) -> Result<Self, CommandError> {
         let (scheme, rest) = split_scheme(url);
-        let uri = url.parse::<Uri>().ok().filter(has_valid_port);
+        let uri = url
+            .parse::<Uri>()
+            .ok()
+            .filter(|uri| has_valid_port(uri) && !url.contains('#'));
         let Some(authority) = uri.as_ref().and_then(Uri::authority) else {
             return Self::new(url, options);
         };
@@ -151,7 +154,7 @@ mod tests {
     fn unescaped_passwords_are_separated_from_the_url() {
         for parse in [ServerConnection::new, ServerConnection::of_backend] {
             for password in [
-                "plain", "a/b", "/b", "a#b", "a?b", "a@b", "a:b", "a b", "a://b",
+                "plain", "a/b", "/b", "1#b", "a?b", "a@b", "a:b", "a b", "a://b",
             ] {
                 let url = format!("http://me:{password}@host:1/ui");
                 let connection = parse(&url, &ConnectionOptions::default()).unwrap();

@@ -43,6 +43,8 @@ pub(super) fn resolve_connection(
     }
     if connection.password.is_none() && is_loopback(&connection.url) {
         match read_password("CORTEN_ADMIN_PASSWORD", variable) {
+            // The Helm chart's `http` block reads the token.
+            Ok(None) => connection.password = variable("CORTEN_ADMIN_TOKEN").map(Secret::new),
             Ok(password) => connection.password = password,
             // The file may belong to the service's user, and the request may need no login.
             Err(error) => {
@@ -92,8 +94,10 @@ mod tests {
             ("http://127.0.0.1.example:1", false),
             ("http://localhost@example:1", false),
         ] {
-            let password = resolve_password(server, &["CORTEN_ADMIN_PASSWORD"]);
-            assert_eq!(password.is_some(), is_sent, "{server}");
+            for variable in ["CORTEN_ADMIN_PASSWORD", "CORTEN_ADMIN_TOKEN"] {
+                let password = resolve_password(server, &[variable]);
+                assert_eq!(password.is_some(), is_sent, "{server}");
+            }
         }
     }
 
