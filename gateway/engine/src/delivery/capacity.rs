@@ -22,8 +22,8 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use super::{QueueSettings, QueueSize, pair::QueuePair, record};
 use crate::batch::{QueueKey, QueueLocation};
 
-/// The bytes that one measurement reads while clients wait. Records beyond them are assumed to be
-/// like the others until the next one.
+/// The bytes that one measurement reads while clients wait. Records beyond them do not count until
+/// a later one has read them.
 const READ_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes that the WAL adds to each record.
@@ -184,9 +184,13 @@ impl CapacityMeter {
         } else {
             1.0
         };
+        let mut size = capacity * ratio;
+        if read_budget == 0 && sample.counted <= capacity {
+            size += (pending - sample.stored).max(0.0);
+        }
         let limits = self
             .settings
-            .limits_with_size(Some((capacity * ratio + ROUNDING_MARGIN) as u64));
+            .limits_with_size(Some((size + ROUNDING_MARGIN) as u64));
         // Inherited data was admitted under the limits of another node. Setting the limits fails only
         // for a queue that was removed.
         state.queues.retain(|name, metered| {

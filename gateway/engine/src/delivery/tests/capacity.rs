@@ -89,6 +89,24 @@ fn mixed_records_keep_their_counts_across_a_restart() {
 }
 
 #[test]
+fn backlog_that_is_not_measured_yet_refuses_nothing() {
+    clock::run(async {
+        let settings = sized(QueueSize::Requests(12));
+        let rig = stopped(settings.clone());
+        for _ in 0..6 {
+            rig.submit("", vec![0; 3 << 20].into(), 10).await.unwrap();
+        }
+        assert_eq!(offer(&rig, "", BATCH, 30, 1).await, 30);
+
+        let backend = ScriptedBackend::with_verdicts([]);
+        let rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
+        assert_eq!(offer(&rig, "", BATCH, 1, 10).await, 1);
+        assert_eq!(offer(&rig, "", BATCH, 40, 1).await, 20 + 9);
+        rig.end().await;
+    });
+}
+
+#[test]
 fn concurrent_first_requests_fit_into_one_batch() {
     clock::run(async {
         let rig = stopped(sized(QueueSize::Requests(1)));
