@@ -6,6 +6,7 @@ pub(super) mod clock;
 mod dispatch;
 mod idle;
 mod latency;
+mod named_lines;
 mod outage;
 mod simulation;
 

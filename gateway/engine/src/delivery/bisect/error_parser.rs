@@ -121,6 +121,20 @@ impl<'w> RejectionRules<'w> {
         items
     }
 
+    /// Whether each error about a stream matches some record of these OTLP logs. The streams of
+    /// records are only inferred, so surplus matches of one error could hide that another has none.
+    pub(crate) fn finds_every_stream(self, bodies: &[Bytes]) -> bool {
+        let format = PayloadFormat::Otlp(Signal::Logs);
+        self.rules.into_iter().all(|rule| {
+            let is_bound = matches!(rule, RejectionRule::Before(_) | RejectionRule::After(_));
+            let single = Self { rules: vec![rule] };
+            is_bound
+                || bodies
+                    .iter()
+                    .any(|body| !single.matching_items(format, body).is_empty())
+        })
+    }
+
     fn matches_line(&self, line: LokiLine<'_>) -> bool {
         let second = line.second();
         let is_before = |bound: u64| second.is_some_and(|second| second < bound);

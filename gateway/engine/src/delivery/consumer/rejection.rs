@@ -4,9 +4,9 @@ use protos::Signal;
 
 use super::{halving::SecondHalf, merged_request::MergedRequest, request_sender::RequestSender};
 use crate::delivery::{
-    Rejection,
+    PayloadFormat, Rejection,
     bisect::{
-        error_parser::{count_named_lines, split_by_reason},
+        error_parser::{RejectionRules, count_named_lines, split_by_reason},
         progress::RequestProgress,
         sub_request::{SendState, SubRequest},
     },
@@ -29,6 +29,7 @@ impl RequestSender {
     ) {
         if self.payload_format.signal() == Signal::Logs
             && let Some(lines) = count_named_lines(&rejection.full_message, sub.items())
+            && self.finds_named_streams(rejection, request)
         {
             let mut named = progress.clone();
             let mut stored = sub.clone();
@@ -53,6 +54,15 @@ impl RequestSender {
         let rejected = rejection.rejected.unwrap_or(items);
         let rejected = rejected.min(items.saturating_sub(stored_before)).max(1);
         progress.reject_some(&sub, rejected, reason, message);
+    }
+
+    fn finds_named_streams(&self, rejection: &Rejection, request: &MergedRequest) -> bool {
+        let rules = RejectionRules::read(self.payload_format, &rejection.full_message);
+        if self.payload_format == PayloadFormat::Loki || rules.is_empty() {
+            return true;
+        }
+        let bodies: Result<Vec<_>, _> = request.spans().map(|(record, _)| record.plain()).collect();
+        bodies.is_ok_and(|bodies| rules.finds_every_stream(&bodies))
     }
 
     /// Makes the rest of a sub-request pending without the items that the error names, or else in two
