@@ -106,7 +106,8 @@ fn describe_missing(status: &ClusterStatus) -> String {
             None => format!("{name} (its backlog is unknown)"),
         });
     format!(
-        "unreachable members: {}; keep a member's disk until it restarts or its WAL is adopted",
+        "unreachable members: {}; keep a member's disk until it restarts or its WAL is adopted, \
+         and run `corten cluster forget` if it is permanently gone",
         Vec::from_iter(members).join(", ")
     )
 }
