@@ -102,6 +102,8 @@ class ZonedTier(Tier):
         self.corten, self.targets = corten, ZonedTargets()
         settings = f'scrape_interval = "{INTERVAL}s"\n  bearer_token = sys.env("ZONE")'
         configuration = CONFIGURATION.replace('scrape_interval = "2s"', settings)
+        # The default deadline alone would delay samples by an interval.
+        configuration = configuration.replace('write" }', 'write"\n queue_config { batch_send_deadline = "500ms" }\n}')
         (directory / "config.alloy").write_text(configuration + more_configuration)
         for node, zone in zip(self.nodes, itertools.cycle(ZONES)):
             node.environment.update(TARGETS=self.targets.as_json(), ZONE=zone)
