@@ -116,10 +116,7 @@ impl<'a> RequestDispatcher<'a> {
             } else {
                 state.streak.paused_until()
             };
-            let may_start = is_sending
-                && wake_at.is_none()
-                && self.has_room()
-                && (is_idle || !state.streak.awaits_response());
+            let may_start = is_sending && wake_at.is_none() && self.has_room();
             let capacity = (may_start && !is_idle).then(|| self.capacity());
 
             tokio::select! {

@@ -23,11 +23,15 @@ pub(super) struct FailureStreak {
     failures: u32,
     since: Option<Instant>,
     paused_until: Option<Instant>,
+    /// The latest backoff, which limits the wait for the request that tests the backend.
+    backoff: Duration,
+    test_deadline: Option<Instant>,
 }
 
 impl FailureStreak {
     /// Returns the number of a request that starts.
     pub(super) fn record_start(&mut self) -> u64 {
+        self.test_deadline = (self.failures > 1).then(|| Instant::now() + self.backoff);
         self.started += 1;
         self.started - 1
     }
@@ -41,6 +45,7 @@ impl FailureStreak {
         self.rounds = 0;
         self.failures = 0;
         self.since = None;
+        self.test_deadline = None;
     }
 
     /// Records the failure of a request while others are `waiting` for their retries. Returns whether
@@ -56,6 +61,8 @@ impl FailureStreak {
         let is_new = number >= self.round_end;
         if is_new || self.rounds == 0 {
             self.round_end = self.started;
+            self.backoff = backoff;
+            self.test_deadline = None;
             self.rounds = (self.rounds + 1).min(ROUNDS_MAX);
             if self.rounds > 1 {
                 self.pause(backoff / (2 << (ROUNDS_MAX - self.rounds)));
@@ -76,15 +83,13 @@ impl FailureStreak {
 
     pub(super) fn end_pause(&mut self) {
         self.paused_until = None;
+        self.test_deadline = None;
     }
 
     pub(super) fn paused_until(&self) -> Option<Instant> {
-        self.paused_until.filter(|until| *until > Instant::now())
-    }
-
-    /// Whether the request that tests the backend in this round has started.
-    pub(super) fn awaits_response(&self) -> bool {
-        self.failures > 1 && self.started > self.round_end
+        self.paused_until
+            .max(self.test_deadline)
+            .filter(|until| *until > Instant::now())
     }
 
     pub(super) fn is_outage(&self) -> bool {
@@ -136,9 +141,9 @@ mod tests {
             .into_iter()
             .filter(|number| streak.record_failure(*number, BACKOFF, 0));
         assert_eq!(overloads.count(), 1);
-        assert!(streak.paused_until().is_none() && !streak.awaits_response());
+        assert_eq!(streak.paused_until(), None);
         streak.record_start();
-        assert!(streak.awaits_response());
+        assert_eq!(streak.paused_until(), Some(Instant::now() + BACKOFF));
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ mod blockers;
 pub(super) mod limits;
 mod merging;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
 
 use hashbrown::HashMap;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ struct WindowRequest {
     records_read_before: u64,
     keys: OrderKeys,
     hashes: u64,
-    /// The earlier requests that it directly follows in some series or stream.
+    /// The earlier requests that it directly follows in a series or stream, or would make too old.
     blockers: Vec<wal::Position>,
     has_failed: bool,
     /// Whether it must stay behind a failed request, directly or through others.
@@ -191,7 +191,9 @@ impl<'a> RequestWindow<'a> {
         serial_until: Option<Instant>,
     ) -> WindowScan {
         let shutdown = self.consumer.ctx.services().shutdown();
-        let is_future = |time: &Instant| *time > Instant::now();
+        let is_draining = is_caught_up && shutdown.is_draining();
+        let now = LazyCell::new(Instant::now);
+        let is_future = |time: &Instant| *time > *now;
         let mut scan = WindowScan::default();
 
         for index in 0..self.requests.len() {
@@ -202,7 +204,7 @@ impl<'a> RequestWindow<'a> {
             }
 
             let due = match &request.batch {
-                Some(batch) => Some(batch.deadline).filter(|_| !shutdown.is_draining()),
+                Some(batch) => Some(batch.deadline).filter(|_| !is_draining),
                 None if request.has_failed => state.retry_at(request.first),
                 None => None,
             };
@@ -224,21 +226,22 @@ impl<'a> RequestWindow<'a> {
 
                 self.index_keys();
                 let request = &self.requests[index];
+                if request.blockers.is_empty() {
+                    let mut earlier = self.requests.range(..index);
+                    if earlier.any(|other| self.is_barrier(other, request.epoch)) {
+                        scan.is_barred = true;
+                        break;
+                    }
+                    self.block_if_far_ahead(index);
+                }
+
+                let request = &self.requests[index];
                 if !request.blockers.is_empty() {
                     scan.is_blocked |= is_complete;
                     if is_complete && request.is_held {
                         self.unload(index);
                     }
                     continue;
-                }
-
-                let mut earlier = self.requests.range(..index);
-                if earlier.any(|other| self.is_barrier(other, request.epoch))
-                    || self.is_far_ahead(index)
-                {
-                    self.close_batches(index);
-                    scan.is_barred = true;
-                    break;
                 }
             }
             scan.next = Some(index);
@@ -299,7 +302,7 @@ impl<'a> RequestWindow<'a> {
         else {
             return;
         };
-        if completed.hashes == 0 {
+        if !self.format.needs_order() {
             return;
         }
 

@@ -278,8 +278,13 @@ fn newer_data_does_not_make_a_waiting_request_too_old() {
             let fixture = DispatchFixture::start(format, batching(10, 1), &[1]);
             fixture.append([(0, 0, 1)]).await;
             sleep(SECOND).await;
-            fixture.append([(0, 1, 1500), (0, 2, 3000)]).await;
-            assert_eq!(fixture.finish().await.stored.concat(), [1500, 1, 3000]);
+            fixture
+                .append([(0, 1, 1500), (0, 2, 3000), (0, 3, 1600)])
+                .await;
+            assert_eq!(
+                fixture.finish().await.stored.concat(),
+                [1500, 1600, 1, 3000]
+            );
         }
     });
 }

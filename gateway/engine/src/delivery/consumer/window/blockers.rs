@@ -36,17 +36,23 @@ impl RequestWindow<'_> {
             .filter_map(|hash| self.holders.insert(*hash, first));
         for blocker in sorted_set(previous) {
             if let Some(earlier) = self.index_of(blocker).filter(|other| *other < index) {
-                // Its batch timeout would delay this request too.
-                self.requests[earlier].batch = None;
-                let holds = self.requests[earlier].holds_followers();
-                let request = &mut self.requests[index];
-                request.is_held |= holds;
-                if !request.blockers.contains(&blocker) {
-                    request.blockers.push(blocker);
-                }
+                self.add_blocker(index, earlier);
             }
         }
         self.requests[index].hashes += hashes.len() as u64;
+    }
+
+    fn add_blocker(&mut self, index: usize, earlier: usize) {
+        let earlier = &mut self.requests[earlier];
+        // Its batch timeout would delay the later request too.
+        earlier.batch = None;
+        let (blocker, holds) = (earlier.first, earlier.holds_followers());
+
+        let request = &mut self.requests[index];
+        request.is_held |= holds;
+        if !request.blockers.contains(&blocker) {
+            request.blockers.push(blocker);
+        }
     }
 
     /// The indexes of the last requests that have any of these series or streams, ascending.
@@ -73,12 +79,15 @@ impl RequestWindow<'_> {
         }
     }
 
-    /// Whether sending a request could make an earlier one too old for the backend.
-    pub(super) fn is_far_ahead(&mut self, index: usize) -> bool {
+    /// Makes a request wait for an earlier one that it could make too old for the backend.
+    pub(super) fn block_if_far_ahead(&mut self, index: usize) {
         let mut earlier = self.requests.range_mut(..=index);
-        earlier.next_back().is_some_and(|request| {
-            earlier.any(|other| other.is_outdated_by(&mut request.keys, self.consumer))
-        })
+        let outdated = earlier.next_back().and_then(|request| {
+            earlier.rposition(|other| other.is_outdated_by(&mut request.keys, self.consumer))
+        });
+        if let Some(outdated) = outdated {
+            self.add_blocker(index, outdated);
+        }
     }
 }
 
@@ -97,7 +106,7 @@ impl WindowRequest {
         let sender = &consumer.sender;
         let is_delayed = || self.has_failed || sender.health.was_delayed(self.first);
         let is_at_risk = match sender.payload_format {
-            PayloadFormat::Otlp(Signal::Logs) => is_delayed(),
+            PayloadFormat::Otlp(Signal::Logs) => !self.blockers.is_empty() || is_delayed(),
             format => format.has_series() && (!self.is_in_flight() || is_delayed()),
         };
         is_at_risk && newer.is_far_ahead_of(&mut self.keys)
