@@ -239,8 +239,9 @@ mod tests {
             ("a,b", "b,a", false),
         ] {
             let mut request = MergedRequest::new(format, u64::MAX, &build_entry(first)).unwrap();
-            let next = MergeCandidate::new(request.payload_format, &build_entry(next)).unwrap();
-            let is_added = request.fit(&next, Codec::Identity, None) == MergeFit::Fits;
+            let candidate =
+                MergeCandidate::new(request.payload_format, &build_entry(next)).unwrap();
+            let is_added = request.fit(&candidate, Codec::Identity, None) == MergeFit::Fits;
             assert_eq!(is_added, is_merged, "{first:?} and {next:?}");
         }
     }
