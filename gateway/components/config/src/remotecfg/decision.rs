@@ -9,6 +9,7 @@ use super::{
     collapse::expected_share,
     new_problems::has_problem,
     period::{PeriodSummary, SignalSummary},
+    snapshot::PipelineEnd,
 };
 
 /// With fewer items in a period, chance alone halves a signal's volume too often.
@@ -74,7 +75,7 @@ impl Baseline {
                 found.push(Regression {
                     kind: RegressionKind::Problem(id.clone()),
                     message: problem.description.clone(),
-                    may_be_transient: !(is_local && problem.is_constant),
+                    may_be_transient: !(is_local && period.early_problems.contains(id)),
                 });
             }
         }
@@ -156,7 +157,7 @@ impl Baseline {
         let percent = fraction * 100.0;
         let min_volume = self.min_volume;
         format!(
-            "{signal} arrive at {percent:.0}% of their earlier rate, and min_volume is {min_volume}"
+            "{signal} arrive at {percent:.0}% of their earlier rate, and corten:min_volume is {min_volume}"
         )
     }
 
@@ -182,6 +183,14 @@ impl Baseline {
         let describe = |fraction: f64| self.describe_volume(signal, fraction);
         let volume = self.fraction(period, signal, |rates| rates.volume)?;
         if volume < self.min_volume {
+            let removed = self
+                .periods
+                .last()?
+                .rates_of(PipelineEnd::Source, signal)
+                .find(|(id, _)| !period.components.contains(*id));
+            let cause = removed
+                .map(|(id, _)| format!(" ({id} was removed)"))
+                .unwrap_or_default();
             // The median may be that of a burst.
             let was_as_low = self
                 .periods
@@ -189,7 +198,7 @@ impl Baseline {
                 .any(|good| now.volume > COLLAPSED_VOLUME * good.signals[signal as usize].volume);
             return Some(regression(
                 RegressionKind::LowVolume(signal),
-                describe(volume),
+                describe(volume) + &cause,
                 was_as_low,
             ));
         }
@@ -279,11 +288,17 @@ impl Baseline {
                 }
         };
 
+        // A problem that the revision has caused ends with the revert.
+        let is_uncertain = |regression: &Regression| {
+            regression.may_be_transient
+                || matches!(&regression.kind, RegressionKind::Problem(id) if control.early_problems.contains(id))
+        };
+
         let (explained, own): (Vec<_>, Vec<_>) =
             self.compare(trial).into_iter().partition(is_explained);
         if own.is_empty() {
             FailureCause::Outage(describe(&explained))
-        } else if own.iter().all(|regression| regression.may_be_transient) {
+        } else if own.iter().all(is_uncertain) {
             FailureCause::Uncertain(own)
         } else {
             FailureCause::Revision(describe(&own))
@@ -301,7 +316,7 @@ impl Regression {
         matches!(&self.kind, RegressionKind::Problem(id) if id.kind == ProblemKind::DestinationFailing)
     }
 
-    /// Whether an earlier trial failed in the same way. Among many sources, one or another often
+    /// Whether the previous trial failed in the same way. Among many sources, one or another often
     /// has a lull.
     pub(super) fn repeats(&self, earlier: &[Self]) -> bool {
         earlier.iter().any(|other| other.kind == self.kind)

@@ -21,6 +21,8 @@ pub(super) struct PeriodSummary {
     pub(super) rates: BTreeMap<(String, Signal), [f64; 2]>,
     /// The problems that occurred in the second half.
     pub(super) problems: BTreeMap<ProblemId, ObservedProblem>,
+    /// The problems after a tenth of the period, when a load has taken effect.
+    pub(super) early_problems: BTreeSet<ProblemId>,
 }
 
 /// A problem during one period.
@@ -28,8 +30,6 @@ pub(super) struct PeriodSummary {
 pub(super) struct ObservedProblem {
     pub(super) description: String,
     pub(super) is_lasting: bool,
-    /// Whether it was listed for nearly the whole period.
-    pub(super) is_constant: bool,
 }
 
 /// The rates of one signal, in items per second.
@@ -84,6 +84,11 @@ impl PeriodSummary {
             ends: last.ends.clone(),
             rates: rates.collect(),
             problems: observe_problems(snapshots, second_half),
+            early_problems: snapshots[(snapshots.len() - 1).div_ceil(10)]
+                .problems
+                .keys()
+                .cloned()
+                .collect(),
         }
     }
 
@@ -145,7 +150,6 @@ fn observe_problems(
         let problem = ObservedProblem {
             description: description.clone(),
             is_lasting,
-            is_constant: share(all) >= 0.75,
         };
         Some((id.clone(), problem))
     });

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use engine::{
     graph::{ComponentContext, ComponentError, Health},
-    services::{NodeProblem, ProblemSeverity},
+    services::{NodeProblem, ProblemKind, ProblemSeverity},
 };
 use rand::Rng;
 use tokio::{
@@ -182,8 +182,7 @@ impl ConfigPoller {
                 queued_items: self.queued_items(),
                 poll_seconds: self.identity.poll_frequency.as_secs(),
                 problem: problem.map(ToString::to_string).unwrap_or_default(),
-                is_unhealthy: problem
-                    .is_some_and(|problem| problem.severity >= ProblemSeverity::Retrying),
+                is_unhealthy: problem.is_some_and(makes_edge_unhealthy),
             }),
         };
 
@@ -199,10 +198,11 @@ impl ConfigPoller {
     async fn update_worst_problem(&mut self) {
         let listed = timeout(PROBLEMS_TIMEOUT, self.ctx.services().problems().list()).await;
         if let Ok(problems) = listed {
-            self.worst_problem = problems.into_iter().find(|problem| {
+            let others = problems.into_iter().filter(|problem| {
                 problem.severity != ProblemSeverity::Starting
                     && problem.id.component.as_deref() != Some(&**self.ctx.id())
             });
+            self.worst_problem = others.min_by_key(|problem| !makes_edge_unhealthy(problem));
         }
     }
 
@@ -249,6 +249,16 @@ impl ConfigPoller {
         }
         self.health_message = message;
     }
+}
+
+/// In a large fleet, some edge always has an old dead letter or a target that is down, which would
+/// keep the alert firing.
+fn makes_edge_unhealthy(problem: &NodeProblem) -> bool {
+    problem.severity >= ProblemSeverity::Retrying
+        && !matches!(
+            problem.id.kind,
+            ProblemKind::DeadLetters | ProblemKind::TargetDown
+        )
 }
 
 /// The status that every server understands. A failed poll is not a failed configuration.

@@ -295,7 +295,7 @@ impl<H: RolloutHost> Rollout<H> {
                         self.reject(revision, &reason).await;
                         return Ok(());
                     }
-                    unconfirmed.extend(found);
+                    unconfirmed = found;
                     let reason = format!("reverted; a second trial follows: {reason}");
                     self.publish(revision, RevisionVerdict::Pending, &reason);
                 }
