@@ -1104,5 +1104,5 @@ async fn status_and_tap_show_the_running_gateway() {
     gateway.end().await.unwrap();
     let refused = corten(&["status", &server], "");
     assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("request to 127.0.0.1"));
+    assert!(text(&refused.stderr).contains("request to http://127.0.0.1"));
 }
