@@ -48,6 +48,7 @@ impl Gateway {
         let sources = text.clone();
         let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);
         let app = Arc::new(App::new(services, Stability::Experimental, Box::new(read)));
+        app.publish_problems();
 
         let anywhere = ListenAddress::new("tcp", "127.0.0.1:0").unwrap();
         let listener = app.services().listeners().open(&anywhere).await.unwrap();
