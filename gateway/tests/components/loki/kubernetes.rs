@@ -155,7 +155,7 @@ async fn removed_pod_is_read_up_to_its_removal_despite_a_full_queue() {
     loki.set(ResponseMode::Down);
     let api = MockApiServer::start().await;
     api.begin(POD);
-    let queue = "max_backoff_period = \"500ms\"\nqueue_config {\ncapacity = \"1KiB\"\nblock_on_overflow = false\n}\nbatch_wait";
+    let queue = "max_backoff_period = \"500ms\"\nbatch_size = \"350B\"\nqueue_config {\ncapacity = \"350B\"\nblock_on_overflow = false\n}\nbatch_wait";
     let config = configuration(&pod_source(&api), &address).replace("batch_wait", queue);
     let flags = ["--stability.level=experimental"];
     let gateway = Gateway::start(directory.path(), &config, &flags)
