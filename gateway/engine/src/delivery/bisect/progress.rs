@@ -80,6 +80,27 @@ impl RequestProgress {
         }
     }
 
+    /// The progress of a record whose items before this range are delivered.
+    pub(crate) fn for_rest_of_record(record: wal::Position, rest: Range<u64>) -> Self {
+        Self {
+            records: Arc::new([record]),
+            reached_backend: true,
+            items: rest.end,
+            pending: [SubRequest::new(rest, SendState::Unsent)].into(),
+            ..Self::default()
+        }
+    }
+
+    /// The number of delivered items, if they are the first ones and the backend has none of the others.
+    pub(crate) fn delivered_prefix(&self) -> Option<u64> {
+        let delivered = self.items - self.pending_items();
+        let is_rest = |sub: &SubRequest| {
+            sub.state == SendState::Unsent && self.items(&sub.range).first() >= Some(&delivered)
+        };
+        (self.losses.is_empty() && self.parking.is_empty() && self.pending().all(is_rest))
+            .then_some(delivered)
+    }
+
     /// The number of items in the whole request.
     pub(crate) fn request_items(&self) -> u64 {
         self.items

@@ -177,6 +177,11 @@ impl QueueConsumer {
         prober.last_round = Some(Instant::now());
         prober.rounds += 1;
         state.retain_pending(&self.queue);
+        // All the data that could have served as a probe has been accepted already.
+        if state.passed_records() >= self.queue.pending_records().max(1) {
+            self.blame_failed_data(state);
+            return true;
+        }
         self.find_candidates(prober, state).await;
 
         let format = self.sender.payload_format;

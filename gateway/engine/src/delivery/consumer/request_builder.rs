@@ -178,7 +178,7 @@ impl<'a> RequestBuilder<'a> {
         let WindowBody::Loaded(request) = body else {
             return Err(DispatchEnd::Outdated);
         };
-        if state.dissolve_if_above_burst(request.first_position()) {
+        if consumer.dissolve_if_above_burst(state, request) {
             return Err(DispatchEnd::Outdated);
         }
 

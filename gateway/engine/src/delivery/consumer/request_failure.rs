@@ -7,11 +7,12 @@ use tokio::time::Instant;
 
 use super::{
     QueueConsumer,
+    merged_request::MergedRequest,
     probe::is_suspicious,
     retry::{RetryState, RetryableFailure},
     task::OutgoingRequest,
 };
-use crate::delivery::{RetryCause, Uplink};
+use crate::delivery::{RetryCause, Uplink, bisect::progress::RequestProgress};
 
 /// After a failure with a longer backoff, the queue is reported as failing until something succeeds.
 const UNREPORTED_BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -41,16 +42,33 @@ pub(crate) struct RequestFailures {
     /// When the retry is due, and when the delay ends that the backend requested.
     pub(super) retry_at: Option<Instant>,
     not_before: Option<Instant>,
-    /// If a request from this number on succeeds, the data is probably at fault.
-    pub(super) suspect_from: Option<u64>,
+    cause: Option<RetryCause>,
+    /// The number of the first request that started after the last failure, until one has succeeded.
+    later_from: Option<u64>,
+    /// Whether such a success would show that the data is at fault.
+    is_suspect: bool,
+    /// Whether a later request has succeeded since it began to fail for this cause.
+    pub(super) was_passed: bool,
     was_rate_limited: bool,
-    /// Whether it merges several batches, and was rate-limited again after the requested delay.
+    /// Whether it merges several batches, and was rate-limited again or by its own first parts.
     pub(super) is_above_burst: bool,
 }
 
 impl RequestFailures {
+    /// Records the success of the request with this number. If it is the first to pass the last
+    /// failure, returns whether the data is at fault.
+    pub(super) fn record_success(&mut self, number: u64) -> Option<bool> {
+        self.later_from.take_if(|from| *from <= number)?;
+        self.was_passed = true;
+        if self.is_suspect {
+            self.end_backoff();
+        }
+        Some(self.is_suspect)
+    }
+
     /// Makes the retry due, unless the backend requested the delay.
     pub(super) fn end_backoff(&mut self) {
+        self.later_from = None;
         self.retry_at = self.retry_at.min(self.not_before);
     }
 }
@@ -165,12 +183,13 @@ impl QueueConsumer {
                 .after
                 .filter(|_| is_delay_requested)
                 .map(|delay| Instant::now() + delay),
-            suspect_from: is_suspect.then(|| state.streak.next_number()),
+            cause: Some(failure.cause),
+            later_from: Some(state.streak.next_number()),
+            is_suspect,
+            was_passed: earlier.was_passed && earlier.cause == Some(failure.cause),
             was_rate_limited: is_rate_limited,
             is_above_burst: is_rate_limited
-                && earlier.was_rate_limited
-                && !progress.reached_backend
-                && progress.pending_items() == request.items()
+                && (earlier.was_rate_limited || progress.has_accepted_part)
                 && request.has_several_batches(self.settings.merging)
                 && !self.sender.uplink_is(Uplink::is_corten),
         };
@@ -193,17 +212,63 @@ impl QueueConsumer {
         if !completed.progress.has_accepted_part {
             return;
         }
-        let Some(last_suspect) = state.confirm_suspects(completed.number) else {
+        let Some(has_suspect) = state.record_passed(completed.number) else {
             return;
         };
 
         let request = &completed.request;
-        let mut passed = HashSet::new();
+        state.passed_origins = HashSet::new();
         if !request.payload_format.is_ordered() {
             let order = request.ensure_order(&mut completed.progress);
-            passed.extend(order.origins(&(0..request.items())));
+            state
+                .passed_origins
+                .extend(order.origins(&(0..request.items())));
         }
-        health.record_probe(last_suspect.max(request.last()), passed);
-        state.parked_deliveries = Some(parked.deliveries());
+        if has_suspect {
+            self.blame_failed_data(state);
+        }
+    }
+
+    /// Lets the next failure of each failed request park it.
+    pub(super) fn blame_failed_data(&self, state: &mut RetryState) {
+        let last = state.take_last_passed();
+        self.sender
+            .health
+            .record_probe(last, std::mem::take(&mut state.passed_origins));
+        state.parked_deliveries = Some(self.slot.pair.parked.deliveries());
+    }
+
+    /// Returns the records of a request that exceeds the burst of a rate limit to the queue, and
+    /// returns whether it did. As parts of one request, they would all wait for each requested delay.
+    pub(super) fn dissolve_if_above_burst(
+        &self,
+        state: &mut RetryState,
+        request: &MergedRequest,
+    ) -> bool {
+        let saved = state.saved(request.first_position());
+        let saved = saved.filter(|saved| {
+            saved.failures.is_above_burst && saved.request_items() == request.items()
+        });
+        let Some(delivered) = saved.and_then(RequestProgress::delivered_prefix) else {
+            return false;
+        };
+        state.forget(request.first_position());
+        state.assume_small_burst();
+
+        for (position, span) in request
+            .positions()
+            .take_while(|(_, span)| span.start < delivered)
+        {
+            if span.end <= delivered {
+                self.acknowledge_record(request, position, &[]);
+            } else {
+                let rest = delivered - span.start..span.end - span.start;
+                state.save(
+                    position,
+                    RequestProgress::for_rest_of_record(position, rest),
+                );
+            }
+        }
+        true
     }
 }

@@ -1,6 +1,10 @@
 //! What a consumer keeps between attempts: the requests to retry, and the backoff.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use transport::backoff::Backoff;
@@ -83,6 +87,8 @@ pub(crate) struct RetryState {
     pub(super) accepted_at_failure: u64,
     /// The deliveries of the parked queues when passing requests last showed that some data fails.
     pub(super) parked_deliveries: Option<u64>,
+    /// The origins of the last request that passed a failed one, in an unordered format.
+    pub(super) passed_origins: HashSet<u64>,
     /// Whether the ledger lists the queue as failing.
     pub(super) is_reported: bool,
     /// When the failure of a single request was last logged.
@@ -186,6 +192,7 @@ impl RetryState {
             has_backed_off: false,
             accepted_at_failure: 0,
             parked_deliveries: None,
+            passed_origins: HashSet::new(),
             is_reported: false,
             logged_at: None,
             small_burst_until: None,
@@ -228,35 +235,37 @@ impl RetryState {
         }
     }
 
-    /// Ends the backoff of the suspects that failed before the successful request with this number
-    /// started. Returns the last of their records.
-    pub(super) fn confirm_suspects(&mut self, number: u64) -> Option<wal::Position> {
+    /// Records the success of the request with this number. If it is the first to pass some failure,
+    /// returns whether any data is at fault.
+    pub(super) fn record_passed(&mut self, number: u64) -> Option<bool> {
+        self.saved
+            .values_mut()
+            .filter_map(|progress| progress.failures.record_success(number))
+            .max()
+    }
+
+    /// The number of records in the failed requests that others have passed.
+    pub(super) fn passed_records(&self) -> u64 {
+        let passed = self
+            .saved
+            .values()
+            .filter(|progress| progress.failures.was_passed);
+        passed.map(|progress| progress.records.len() as u64).sum()
+    }
+
+    /// Returns the last of those records. Each success counts against them only once.
+    pub(super) fn take_last_passed(&mut self) -> wal::Position {
         let mut last = None;
         for progress in self.saved.values_mut() {
-            if progress
-                .failures
-                .suspect_from
-                .take_if(|from| *from <= number)
-                .is_some()
-            {
-                progress.failures.end_backoff();
+            if std::mem::take(&mut progress.failures.was_passed) {
                 last = last.max(progress.records.last().copied());
             }
         }
-        last
+        last.unwrap_or_default()
     }
 
-    /// Forgets a request that exceeds the burst of a rate limit, and returns whether it did. Halving
-    /// it would take one requested delay for each step, and for each part.
-    pub(super) fn dissolve_if_above_burst(&mut self, first: wal::Position) -> bool {
-        let is_above = self
-            .saved(first)
-            .is_some_and(|saved| saved.failures.is_above_burst);
-        if is_above {
-            self.forget(first);
-            self.small_burst_until = Some(Instant::now() + SMALL_BURST_LIFETIME);
-        }
-        is_above
+    pub(super) fn assume_small_burst(&mut self) {
+        self.small_burst_until = Some(Instant::now() + SMALL_BURST_LIFETIME);
     }
 
     /// Whether a backlog is sent in the batches in which it arrived.
@@ -267,7 +276,7 @@ impl RetryState {
 
     pub(super) fn record_rate_limit(&mut self) {
         if self.has_small_burst() {
-            self.small_burst_until = Some(Instant::now() + SMALL_BURST_LIFETIME);
+            self.assume_small_burst();
         }
     }
 
@@ -337,7 +346,6 @@ impl RetryState {
         self.streak.end_pause();
         for progress in self.saved.values_mut() {
             progress.failures.end_backoff();
-            progress.failures.suspect_from = None;
         }
         if failure.cause.needs_operator() {
             self.restart_deadlines();

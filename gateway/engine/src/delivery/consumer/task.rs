@@ -122,23 +122,34 @@ impl QueueConsumer {
                 .iter()
                 .map(|(reason, items)| (&**reason, *items))
                 .collect();
-            let outcome = match dropped.as_slice() {
-                [] => wal::Outcome::Delivered,
-                dropped => wal::Outcome::Mixed { dropped },
-            };
-
-            let tracker = self.ctx.services().trace_tracker();
-            if tracker.is_tracking(sender.key.signal)
-                && let Some(spans) = request.spans_at(*position)
-            {
-                tracker.record_outcome(&sender.component, &spans, &dropped);
-            }
-            self.queue.ack(*position, outcome);
+            self.acknowledge_record(request, *position, &dropped);
         }
 
         if let Some(order) = &self.order {
             order.record_completed(request.first());
         }
         sender.health.record_completed();
+    }
+
+    /// Acknowledges one record, with the number of its lost items by reason.
+    pub(super) fn acknowledge_record(
+        &self,
+        request: &MergedRequest,
+        position: wal::Position,
+        dropped: &[(&str, u64)],
+    ) {
+        let sender = &self.sender;
+        let outcome = match dropped {
+            [] => wal::Outcome::Delivered,
+            dropped => wal::Outcome::Mixed { dropped },
+        };
+
+        let tracker = self.ctx.services().trace_tracker();
+        if tracker.is_tracking(sender.key.signal)
+            && let Some(spans) = request.spans_at(position)
+        {
+            tracker.record_outcome(&sender.component, &spans, dropped);
+        }
+        self.queue.ack(position, outcome);
     }
 }

@@ -266,7 +266,13 @@ fn only_data_that_must_stay_behind_a_failed_request_waits() {
                 .unwrap();
             assert_eq!(backlog.last_failure.is_some(), passing.is_empty());
             let state = fixture.finish().await;
-            assert_complete_and_ordered(&state, 5, |item| passing.contains(&item).into());
+            assert_complete_and_ordered(&state, 5, |item| {
+                if format == LOGS {
+                    passing.contains(&item).into()
+                } else {
+                    item % 2
+                }
+            });
         }
     });
 }
