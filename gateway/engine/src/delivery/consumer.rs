@@ -9,6 +9,7 @@
 //! Data that keeps failing is [parked](super::parking). Requests with rejected items are
 //! [halved](super::bisect). `docs/contributing/delivery.md` has the rules.
 
+mod burst;
 pub(super) mod concurrency;
 mod dead_letters;
 mod decision;

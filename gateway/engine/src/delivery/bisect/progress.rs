@@ -80,25 +80,30 @@ impl RequestProgress {
         }
     }
 
-    /// The progress of a record whose items before this range are delivered.
-    pub(crate) fn for_rest_of_record(record: wal::Position, rest: Range<u64>) -> Self {
+    /// The progress of some of the records as a request of their own, whose last items are pending.
+    pub(crate) fn for_records(&self, records: Arc<[wal::Position]>, pending: Range<u64>) -> Self {
         Self {
-            records: Arc::new([record]),
-            reached_backend: true,
-            items: rest.end,
-            pending: [SubRequest::new(rest, SendState::Unsent)].into(),
+            records,
+            failures: self.failures,
+            since: self.since,
+            bytes_max: self.bytes_max,
+            reached_backend: pending.start > 0,
+            items: pending.end,
+            pending: [SubRequest::new(pending, SendState::Unsent)].into(),
             ..Self::default()
         }
     }
 
-    /// The number of delivered items, if they are the first ones and the backend has none of the others.
-    pub(crate) fn delivered_prefix(&self) -> Option<u64> {
-        let delivered = self.items - self.pending_items();
-        let is_rest = |sub: &SubRequest| {
-            sub.state == SendState::Unsent && self.items(&sub.range).first() >= Some(&delivered)
-        };
-        (self.losses.is_empty() && self.parking.is_empty() && self.pending().all(is_rest))
-            .then_some(delivered)
+    /// The items of the attempt that failed, if the backend has all earlier items and no others.
+    pub(crate) fn failed_range(&self) -> Option<Range<u64>> {
+        // Without an item order, the parts are sent one after the other.
+        let is_known = self.order.is_none()
+            && self.losses.is_empty()
+            && self.pending().all(|sub| sub.state == SendState::Unsent);
+        self.pending
+            .front()
+            .filter(|_| is_known)
+            .map(|sub| sub.range.clone())
     }
 
     /// The number of items in the whole request.

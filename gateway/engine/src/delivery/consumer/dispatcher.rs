@@ -219,27 +219,19 @@ impl<'a> RequestDispatcher<'a> {
         state.forget(first);
         if let Err(failure) = result {
             let is_alone = self.in_flight.is_empty();
-            match consumer.handle_request_failure(state, &mut outgoing, &failure, is_alone) {
-                FailureAction::Drop(reason) => {
-                    let OutgoingRequest {
-                        request, progress, ..
-                    } = &mut outgoing;
-                    consumer
-                        .drop_request(request, progress, reason)
-                        .boxed()
-                        .await;
-                }
-                FailureAction::RetryRequest
-                    if !matches!(self.end, Some(DispatchEnd::Failed(_))) =>
+            let action = consumer.handle_request_failure(state, &mut outgoing, &failure, is_alone);
+            let FailureAction::Drop(reason) = action else {
+                if action == FailureAction::BackOffQueue
+                    || matches!(self.end, Some(DispatchEnd::Failed(_)))
                 {
-                    self.builder.window.fail(&outgoing.request);
-                    return state.save(first, outgoing.progress);
-                }
-                FailureAction::RetryRequest | FailureAction::BackOffQueue => {
                     self.fail(failure);
-                    return state.save(first, outgoing.progress);
                 }
-            }
+                return self.save_for_retry(outgoing, state);
+            };
+            consumer
+                .drop_request(&outgoing.request, &mut outgoing.progress, reason)
+                .boxed()
+                .await;
         } else {
             consumer.report_success(state);
             consumer.update_evidence(state, &mut outgoing);
@@ -251,6 +243,24 @@ impl<'a> RequestDispatcher<'a> {
         self.has_unsaved_acks |= window
             .oldest()
             .is_some_and(|oldest| oldest < outgoing.request.last());
+    }
+
+    fn save_for_retry(&mut self, outgoing: OutgoingRequest, state: &mut RetryState) {
+        let OutgoingRequest {
+            request, progress, ..
+        } = outgoing;
+        if self
+            .consumer
+            .dissolve_if_above_burst(state, &request, &progress)
+        {
+            self.has_unsaved_acks = true;
+            self.end.get_or_insert(DispatchEnd::Outdated);
+            return;
+        }
+        if self.end.is_none() {
+            self.builder.window.fail(&request);
+        }
+        state.save(request.first_position(), progress);
     }
 
     fn save_acks(&mut self) {

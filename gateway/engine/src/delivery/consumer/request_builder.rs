@@ -97,7 +97,7 @@ impl<'a> RequestBuilder<'a> {
     /// has no request in flight. Cancel safe.
     pub(super) async fn next_request(
         &mut self,
-        state: &mut RetryState,
+        state: &RetryState,
         capacity: Option<SendCapacity>,
     ) -> Result<(MergedRequest, RequestProgress, RequestPermit), DispatchEnd> {
         let consumer = self.consumer;
@@ -152,7 +152,7 @@ impl<'a> RequestBuilder<'a> {
     /// Loads the next request, and returns its index in the window and its size in memory.
     async fn prepare(
         &mut self,
-        state: &mut RetryState,
+        state: &RetryState,
         capacity: Option<SendCapacity>,
     ) -> Result<(usize, u64), DispatchEnd> {
         let consumer = self.consumer;
@@ -178,9 +178,6 @@ impl<'a> RequestBuilder<'a> {
         let WindowBody::Loaded(request) = body else {
             return Err(DispatchEnd::Outdated);
         };
-        if consumer.dissolve_if_above_burst(state, request) {
-            return Err(DispatchEnd::Outdated);
-        }
 
         let bytes = consumer.sender.memory_bytes(request);
         let exceeds = |free: SendCapacity| {

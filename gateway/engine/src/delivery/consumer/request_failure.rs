@@ -7,12 +7,11 @@ use tokio::time::Instant;
 
 use super::{
     QueueConsumer,
-    merged_request::MergedRequest,
     probe::is_suspicious,
     retry::{RetryState, RetryableFailure},
     task::OutgoingRequest,
 };
-use crate::delivery::{RetryCause, Uplink, bisect::progress::RequestProgress};
+use crate::delivery::{RetryCause, Uplink};
 
 /// After a failure with a longer backoff, the queue is reported as failing until something succeeds.
 const UNREPORTED_BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -236,39 +235,5 @@ impl QueueConsumer {
             .health
             .record_probe(last, std::mem::take(&mut state.passed_origins));
         state.parked_deliveries = Some(self.slot.pair.parked.deliveries());
-    }
-
-    /// Returns the records of a request that exceeds the burst of a rate limit to the queue, and
-    /// returns whether it did. As parts of one request, they would all wait for each requested delay.
-    pub(super) fn dissolve_if_above_burst(
-        &self,
-        state: &mut RetryState,
-        request: &MergedRequest,
-    ) -> bool {
-        let saved = state.saved(request.first_position());
-        let saved = saved.filter(|saved| {
-            saved.failures.is_above_burst && saved.request_items() == request.items()
-        });
-        let Some(delivered) = saved.and_then(RequestProgress::delivered_prefix) else {
-            return false;
-        };
-        state.forget(request.first_position());
-        state.assume_small_burst();
-
-        for (position, span) in request
-            .positions()
-            .take_while(|(_, span)| span.start < delivered)
-        {
-            if span.end <= delivered {
-                self.acknowledge_record(request, position, &[]);
-            } else {
-                let rest = delivered - span.start..span.end - span.start;
-                state.save(
-                    position,
-                    RequestProgress::for_rest_of_record(position, rest),
-                );
-            }
-        }
-        true
     }
 }
