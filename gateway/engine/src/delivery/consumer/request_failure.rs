@@ -49,7 +49,7 @@ pub(crate) struct RequestFailures {
     /// Whether a later request has succeeded since it began to fail for this cause.
     pub(super) was_passed: bool,
     was_rate_limited: bool,
-    /// Whether it merges several batches, and was rate-limited again or by its own first parts.
+    /// Whether it merges several batches, and was rate-limited again or after a split.
     pub(super) is_above_burst: bool,
 }
 
@@ -172,6 +172,7 @@ impl QueueConsumer {
             state.record_rate_limit();
         }
 
+        let is_split = progress.pending().any(|sub| sub.items() < request.items());
         progress.records = request.record_positions();
         progress.failures = RequestFailures {
             count,
@@ -188,7 +189,7 @@ impl QueueConsumer {
             was_passed: earlier.was_passed && earlier.cause == Some(failure.cause),
             was_rate_limited: is_rate_limited,
             is_above_burst: is_rate_limited
-                && (earlier.was_rate_limited || progress.has_accepted_part)
+                && (earlier.was_rate_limited || is_split)
                 && request.has_several_batches(self.settings.merging)
                 && !self.sender.uplink_is(Uplink::is_corten),
         };
