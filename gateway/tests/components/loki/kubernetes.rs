@@ -395,7 +395,11 @@ async fn podlogs_resources_select_pods() {
     until_taken(&gateway, IN, 2).await;
 
     // The deselected pod keeps writing, but is no longer read.
-    api.write("/api/v1/namespaces/shop/pods/web", time_at(2), "unheard");
+    api.write(
+        "/api/v1/namespaces/shop/pods/web",
+        Timestamp::now(),
+        "unheard",
+    );
     api.write("/api/v1/namespaces/shop/pods/db", time_at(2), "heard");
     until_taken(&gateway, IN, 3).await;
 
