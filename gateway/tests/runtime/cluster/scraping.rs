@@ -102,7 +102,12 @@ async fn targets_are_sharded_and_handed_off() {
     leaving.process.terminate(TIMEOUT).await.unwrap();
     let output = leaving.output();
     assert!(output.contains("answered_total"), "{output}");
-    assert!(!output.contains(" NaN "), "{output}");
+    // A scrape that times out on a busy host also writes markers, together with `up = 0`.
+    for marker in output.lines().filter(|line| line.contains(" NaN ")) {
+        let (_, labels_and_sample) = marker.split_once('{').unwrap();
+        let failure = format!("up{{{}", labels_and_sample.replace(" NaN ", " 0 "));
+        assert!(output.contains(&failure), "{marker} in {output}");
+    }
     until_sharded(&nodes).await;
     each_has_one_scraper(&targets).await;
 
