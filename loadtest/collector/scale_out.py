@@ -1,6 +1,7 @@
 """Measures the CPU time per item as a cluster grows. Every node receives the same paced load.
 
-The CPU time is that of all nodes in a steady state, minus what they use when idle.
+The CPU time is that of all nodes in the median second, minus what they use when idle. That omits connection setup and
+periodic work, which do not depend on the load and would hide the growth.
 """
 
 import argparse
@@ -106,10 +107,13 @@ class MeasuredCluster:
     # By workload. Consecutive clients use different nodes.
     clients: dict[str, list[Callable[[bytes], object]]]
 
-    def measure_cores(self, seconds: float) -> float:
-        started, before = time.monotonic(), sum(map(read_cpu_seconds, self.pids))
-        time.sleep(seconds)
-        return (sum(map(read_cpu_seconds, self.pids)) - before) / (time.monotonic() - started)
+    def measure_cores(self, seconds: int) -> float:
+        cores = []
+        for _ in range(seconds):
+            started, before = time.monotonic(), sum(map(read_cpu_seconds, self.pids))
+            time.sleep(1)
+            cores.append((sum(map(read_cpu_seconds, self.pids)) - before) / (time.monotonic() - started))
+        return statistics.median(cores)
 
     def measure_paced(self, name: str, load: int, seconds: int) -> tuple[float, list[float]]:
         """Returns the cores in use, and the latencies of the requests that were acknowledged in `seconds`."""
