@@ -172,7 +172,7 @@ impl RecordOrder {
             {
                 tracing::info!(
                     queue,
-                    ?members,
+                    members = Vec::from_iter(members.iter().map(String::as_str)).join(", "),
                     "waiting for another node or queue to deliver older data"
                 );
             }
