@@ -83,8 +83,11 @@ use pending_blocks::PendingBlocks;
 use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
 use worker::TenantWorker;
 
-/// The size of the lines, each with its labels, that pass through the stages together.
+/// The size of the queued lines, each with its labels, that pass through the stages together.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// The same for lines that are not queued. They stay in the CPU cache from one stage to the next.
+const DIRECT_CHUNK_BYTES: usize = 32 << 10;
 
 /// Arguments of `loki.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -411,7 +414,7 @@ impl Component {
         'streams: for stream in loki.streams() {
             let overhead = line_overhead(stream);
             for line in PipelineLine::from_stream(stream, &sets, origin) {
-                if bytes >= CHUNK_BYTES {
+                if bytes >= DIRECT_CHUNK_BYTES {
                     if !run_chunk(std::mem::take(&mut chunk)) {
                         break 'streams;
                     }

@@ -172,7 +172,9 @@ impl CriStage {
 
 /// Splits a CRI line into timestamp, stream, partial flag and content.
 fn parse_cri_line(line: &str) -> Option<(&str, &str, bool, &str)> {
-    let end = line.find(char::is_whitespace).unwrap_or(0);
+    // Timestamps are ASCII, which needs no decoding.
+    let ascii = line.bytes().take_while(u8::is_ascii_graphic).count();
+    let end = ascii + line[ascii..].find(char::is_whitespace)?;
     let (time, rest) = line.split_at(end);
     let rest = rest.strip_prefix(' ')?;
     let stream = ["stdout", "stderr"]
@@ -205,7 +207,8 @@ impl PipelineStage for CriDecoder {
             self.failures.succeeded();
 
             let values = &mut line.extracted;
-            values.reserve(4);
+            // Later stages usually add a few more.
+            values.reserve(7);
             values.set_text("flags", if is_part { "P" } else { "F" });
             values.set_text("stream", stream);
             values.set_text("content", content);

@@ -29,8 +29,12 @@ impl FieldPaths {
         parser.end().ok()?;
 
         let values = self.0.iter().zip(fields).map(|(path, field)| {
-            let text = go_text::long_numbers(field.map_or("null", RawValue::get));
-            let mut value: Json = serde_json::from_str(&text).ok()?;
+            let text = field.map_or("null", RawValue::get);
+            let mut value: Json = if text.starts_with('"') {
+                serde_json::from_str(text).ok()?
+            } else {
+                serde_json::from_str(&go_text::long_numbers(text)).ok()?
+            };
             for name in &path[1..] {
                 value = value.get_mut(name).map(Json::take).unwrap_or_default();
             }

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use engine::batch::{Labels, LokiEntry, LokiStream, TENANT_LABEL};
+use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 
 use super::sets::LabelSets;
@@ -57,7 +58,7 @@ pub(super) struct ExtractedValues {
     /// Values shared by all lines of a stream. Empty once the line has its own copy.
     shared: Arc<[(String, ExtractedValue)]>,
     /// A map, because the author of a log line controls the number of keys.
-    own: IndexMap<String, ExtractedValue>,
+    own: IndexMap<String, ExtractedValue, DefaultHashBuilder>,
 }
 
 impl PipelineLine {
@@ -82,7 +83,7 @@ impl PipelineLine {
                 entry: entry.clone(),
                 extracted: ExtractedValues {
                     shared: shared.clone(),
-                    own: IndexMap::new(),
+                    own: IndexMap::default(),
                 },
                 has_constant_tenant: false,
                 origin,

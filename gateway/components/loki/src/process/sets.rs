@@ -1,15 +1,10 @@
 //! Interns the label sets of a batch and memoizes changes to them, so that changing a label costs
 //! one lookup per line instead of a copy.
 
-use std::{
-    cell::RefCell,
-    collections::HashSet,
-    hash::{BuildHasher, RandomState},
-    sync::Arc,
-};
+use std::{cell::RefCell, collections::HashSet, hash::BuildHasher, sync::Arc};
 
 use engine::batch::Labels;
-use hashbrown::HashTable;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 /// Interned label sets. Equal sets share one allocation.
 #[derive(Debug, Default)]
@@ -17,9 +12,9 @@ pub(super) struct LabelSets(RefCell<LabelSetInterner>);
 
 #[derive(Debug, Default)]
 struct LabelSetInterner {
-    sets: HashSet<Arc<Labels>>,
+    sets: HashSet<Arc<Labels>, DefaultHashBuilder>,
     changes: HashTable<LabelChange>,
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
     /// The size of the changed sets that have not been charged yet.
     added_bytes: usize,
 }
