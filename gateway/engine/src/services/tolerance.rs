@@ -112,7 +112,7 @@ pub fn seconds_until_backpressure(
         all.add(&growth);
         if account.component == destination {
             own.add(&growth);
-            until_limit = until_limit.min(growth.seconds_until(sizes));
+            until_limit = until_limit.min(growth.seconds_until(growth.limits));
             let oldest = backlog.oldest.and_then(|oldest| oldest.elapsed().ok());
             age = age.max(oldest.unwrap_or_default());
         }

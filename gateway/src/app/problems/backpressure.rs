@@ -71,12 +71,7 @@ fn warning(
         ),
         Err(_) => format!("{names} will stop receiving {signal} if this exporter's queue fills up"),
     };
-    let setting = match exporter_type(destination)? {
-        "otelcol.exporter." => "on_full = \"drop_oldest\" in its sending_queue block",
-        "prometheus.remote_write." => "max_keepalive_time in its wal block",
-        "loki.write." if shared.drops_at_queue_limit => "capacity in its queue_config block",
-        _ => "max_backoff_retries in its endpoint block",
-    };
+    let setting = drop_setting(destination, shared.drops_at_queue_limit)?;
     let message = format!("{effect}; to drop data for {destination} instead, set {setting}");
     let problem = NodeProblem::new(
         ProblemKind::SharedBackpressure,
@@ -88,4 +83,41 @@ fn warning(
             .with_component(component_of(destination))
             .with_subject(format!("{destination}/{signal}")),
     )
+}
+
+/// The setting with which a destination drops data instead of refusing it.
+fn drop_setting(destination: &str, drops_at_queue_limit: bool) -> Option<&'static str> {
+    let local_id = component_of(destination).rsplit('/').next()?;
+    Some(match exporter_type(destination)? {
+        // It ignores its `sending_queue` block.
+        "otelcol.exporter." if local_id.starts_with("otelcol.exporter.loadbalancing.") => {
+            "on_full = \"drop_oldest\" in its protocol > otlp > queue block"
+        }
+        "otelcol.exporter." => "on_full = \"drop_oldest\" in its sending_queue block",
+        "prometheus.remote_write." => "max_keepalive_time in its wal block",
+        "loki.write." if drops_at_queue_limit => "capacity in its queue_config block",
+        _ => "max_backoff_retries in its endpoint block",
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_exporter_names_its_own_setting() {
+        for (destination, expected) in [
+            ("otelcol.exporter.otlp.a", "sending_queue"),
+            (
+                "module.m/otelcol.exporter.loadbalancing.a#b:4317",
+                "otlp > queue",
+            ),
+            ("prometheus.remote_write.a#b", "max_keepalive_time"),
+            ("loki.write.a#b", "capacity"),
+            ("pyroscope.write.a#b", "max_backoff_retries"),
+        ] {
+            let setting = drop_setting(destination, true).unwrap();
+            assert!(setting.contains(expected), "{destination}: {setting}");
+        }
+    }
 }
