@@ -207,33 +207,37 @@ impl StageBlock {
             Self::Drop(stage) => Box::new(stage.build(builder)?),
             Self::EventLogMessage(stage) => Box::new(stage.clone()),
             Self::GeoIp(stage) => Box::new(stage.build()?),
-            Self::Json(stage) => Box::new(stage.build(builder.failure_log())?),
+            Self::Json(stage) => Box::new(stage.build(builder.failure_log(stage))?),
             Self::LabelDrop(stage) => Box::new(stage.clone()),
             Self::LabelKeep(stage) => Box::new(stage.clone()),
             Self::Labels(stage) => Box::new(stage.clone()),
             Self::Limit(stage) => stage.build(builder),
-            Self::Logfmt(stage) => Box::new(stage.build(builder.failure_log())?),
+            Self::Logfmt(stage) => Box::new(stage.build(builder.failure_log(stage))?),
             Self::Luhn(stage) => Box::new(stage.build()?),
             Self::Match(stage) => Box::new(stage.build(builder)?),
             Self::Metrics(stage) => Box::new(stage.build(builder)),
             Self::Multiline(stage) => Box::new(stage.build(builder)?),
             Self::Output(stage) => Box::new(stage.clone()),
             Self::Pack(stage) => Box::new(stage.clone()),
-            Self::Pattern(stage) => Box::new(stage.build(builder.failure_log())?),
-            Self::Regex(stage) => Box::new(stage.build(builder.failure_log())?),
+            Self::Pattern(stage) => Box::new(stage.build(builder.failure_log(stage))?),
+            Self::Regex(stage) => Box::new(stage.build(builder.failure_log(stage))?),
             Self::Replace(stage) => Box::new(stage.build()?),
             Self::Sampling(stage) => Box::new(stage.build(builder)),
-            Self::SplitJson(stage) => Box::new(stage.build(builder.failure_log())),
+            Self::SplitJson(stage) => Box::new(stage.build(builder.failure_log(stage))),
             Self::StaticLabels(stage) => Box::new(stage.clone()),
             Self::StructuredMetadata(stage) => Box::new(stage.build()?),
             Self::StructuredMetadataDrop(stage) => Box::new(stage.clone()),
             Self::Template(stage) => Box::new(stage.build()?),
             Self::Tenant(stage) => Box::new(stage.clone()),
-            Self::Timestamp(stage) => Box::new(stage.build(builder.failure_log())?),
+            Self::Timestamp(stage) => Box::new(stage.build(builder.failure_log(stage))?),
             Self::Truncate(stage) => Box::new(stage.build(builder)),
             Self::WindowsEvent(stage) => Box::new(stage.clone()),
         };
-        Ok(missing_source::with_source_check(self, stage, builder))
+        let stage = missing_source::with_source_check(self, stage, builder);
+        builder
+            .declared_fields
+            .extend(missing_source::declared_fields(self));
+        Ok(stage)
     }
 }
 

@@ -77,6 +77,12 @@ pub struct ProblemId {
     pub subject: String,
 }
 
+impl ProblemId {
+    /// Begins the subject of a [`ProblemKind::BadInput`] about a field that a parser would extract,
+    /// but that no line has had. The field may only be rare.
+    pub const ABSENT_FIELD: &str = "absent field";
+}
+
 /// A problem of the node, its cluster or a component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeProblem {

@@ -31,6 +31,7 @@ impl Baseline {
         match id.kind {
             // Removing a source can leave its pipeline unused.
             ProblemKind::DeadEnd => true,
+            ProblemKind::BadInput if id.subject.starts_with(ProblemId::ABSENT_FIELD) => true,
             // This includes a rule that drops everything.
             ProblemKind::BadInput => may_send_nothing,
             // Without a subject, the component has no targets.
@@ -72,4 +73,28 @@ fn is_predecessor(
 fn component_type(id: &str) -> &str {
     let local = id.rsplit_once('/').map_or(id, |(_, local)| local);
     local.rsplit_once('.').map_or(local, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_field_is_tolerated_unlike_other_bad_input() {
+        let baseline = Baseline {
+            periods: Vec::new(),
+            min_volume: 0.5,
+        };
+        for (prefix, expected) in [(ProblemId::ABSENT_FIELD, true), ("source", false)] {
+            let id = ProblemId {
+                kind: ProblemKind::BadInput,
+                component: Some("loki.process.a".to_owned()),
+                subject: format!("{prefix} error"),
+            };
+            assert_eq!(
+                baseline.is_tolerated(&id, &PeriodSummary::default()),
+                expected
+            );
+        }
+    }
 }

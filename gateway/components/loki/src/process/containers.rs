@@ -60,7 +60,7 @@ fn parse_docker_line(line: &str) -> Option<DockerLine> {
 impl DockerStage {
     pub(super) fn build(&self, builder: &mut StageBuilder) -> DockerDecoder {
         DockerDecoder {
-            failures: builder.failure_log(),
+            failures: builder.failure_log(self),
             stage_index: builder.joins(),
         }
     }
@@ -154,7 +154,7 @@ impl CriStage {
     pub(super) fn build(&self, builder: &mut StageBuilder) -> CriDecoder {
         let bytes_max = usize::try_from(self.max_partial_line_size).unwrap_or(usize::MAX);
         CriDecoder {
-            failures: builder.failure_log(),
+            failures: builder.failure_log(self),
             number: builder.joins(),
             bytes_max: self.max_partial_line_size_truncate.then_some(bytes_max),
             lines_max: usize::try_from(self.max_partial_lines).unwrap_or(usize::MAX),

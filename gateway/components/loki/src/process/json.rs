@@ -27,7 +27,7 @@ pub struct JsonStage {
     /// name. Field names with characters other than letters, digits and `_` must be quoted:
     /// `"\"user-agent\""`.
     #[attr(default)]
-    expressions: BTreeMap<String, String>,
+    pub(super) expressions: BTreeMap<String, String>,
     /// Regular expression. Top-level fields whose names match are also extracted.
     #[attr(default)]
     regex: String,

@@ -20,7 +20,7 @@ use super::{
 pub struct LogfmtStage {
     /// Maps extracted value names to logfmt keys. An empty key defaults to the name.
     #[attr(default)]
-    mapping: BTreeMap<String, String>,
+    pub(super) mapping: BTreeMap<String, String>,
     /// Regular expression. Keys that match are also extracted.
     #[attr(default)]
     regex: String,

@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use engine::services::ProblemId;
+
 use super::{
     StageBlock,
     labels::{SourceType, name_pairs},
@@ -90,6 +92,15 @@ fn required_sources(block: &StageBlock) -> Option<(&'static str, SourceLocation,
     (!source.is_empty()).then(|| (name, SourceLocation::Extracted, vec![source.clone()]))
 }
 
+/// The fields that a stage extracts only from the lines that have them.
+pub(super) fn declared_fields(block: &StageBlock) -> Vec<String> {
+    match block {
+        StageBlock::Json(stage) => stage.expressions.keys().cloned().collect(),
+        StageBlock::Logfmt(stage) => stage.mapping.keys().cloned().collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// Adds the check to a stage that has sources.
 pub(super) fn with_source_check(
     block: &StageBlock,
@@ -99,10 +110,20 @@ pub(super) fn with_source_check(
     let Some((name, location, sources)) = required_sources(block) else {
         return stage;
     };
-    let sources = sources.into_iter().map(|name| RequiredSource {
-        name,
-        was_seen: AtomicBool::new(false),
-        failures: builder.failure_log(),
+    // A tenant or an output is meant for every line.
+    let may_be_rare = !matches!(block, StageBlock::Tenant(_) | StageBlock::Output(_));
+    let sources = sources.into_iter().map(|source| {
+        let prefix = if may_be_rare && builder.declared_fields.contains(&source) {
+            ProblemId::ABSENT_FIELD
+        } else {
+            "source"
+        };
+        let failures = builder.named_failure_log(format!("{prefix} {source} of {name}"));
+        RequiredSource {
+            name: source,
+            was_seen: AtomicBool::new(false),
+            failures,
+        }
     });
     Box::new(SourceCheck {
         name,

@@ -16,10 +16,10 @@ pub(super) struct ParseFailureLog {
 }
 
 impl ParseFailureLog {
-    pub(super) fn new(ctx: &ComponentContext, number: usize) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, name: String) -> Self {
         Self {
             component_id: ctx.id().to_string(),
-            total_failure: TotalFailure::new(ctx.states(), format!("parser {number}")),
+            total_failure: TotalFailure::new(ctx.states(), name),
             rate_limit: RateLimitedLog::default(),
         }
     }

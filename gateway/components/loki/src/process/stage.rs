@@ -2,6 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
+    hash::{DefaultHasher, Hasher},
     rc::Rc,
     sync::Arc,
 };
@@ -274,8 +276,10 @@ pub(super) struct StageBuilder {
     pub(super) blocking_limits: Vec<Arc<BlockingLimit>>,
     /// Number of joining stages built so far.
     joining: usize,
-    /// Number of parsing stages built so far.
-    parsers: usize,
+    /// The fields that the JSON and logfmt stages built so far extract if a line has them.
+    pub(super) declared_fields: BTreeSet<String>,
+    /// The names of the failure logs created so far.
+    failure_names: Vec<String>,
     ctx: ComponentContext,
 }
 
@@ -287,7 +291,8 @@ impl StageBuilder {
             metrics: BTreeSet::new(),
             blocking_limits: Vec::new(),
             joining: 0,
-            parsers: 0,
+            declared_fields: BTreeSet::new(),
+            failure_names: Vec::new(),
             ctx: ctx.clone(),
         }
     }
@@ -311,9 +316,27 @@ impl StageBuilder {
         family.get_or_create(&labels).clone()
     }
 
-    pub(super) fn failure_log(&mut self) -> ParseFailureLog {
-        self.parsers += 1;
-        ParseFailureLog::new(&self.ctx, self.parsers)
+    /// Creates the failure log of the parser with these arguments.
+    pub(super) fn failure_log(&mut self, arguments: &impl fmt::Debug) -> ParseFailureLog {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(format!("{arguments:?}").as_bytes());
+        self.named_failure_log(format!("parser {:08x}", hasher.finish() >> 32))
+    }
+
+    /// The name must not depend on the stage's position. After a stage is inserted, a fleet trial
+    /// would otherwise see the existing warnings of later stages as new.
+    pub(super) fn named_failure_log(&mut self, name: String) -> ParseFailureLog {
+        let unique = match self
+            .failure_names
+            .iter()
+            .filter(|other| **other == name)
+            .count()
+        {
+            0 => name.clone(),
+            earlier => format!("{name} ({})", earlier + 1),
+        };
+        self.failure_names.push(name);
+        ParseFailureLog::new(&self.ctx, unique)
     }
 
     /// Allocates the index of a joining stage.

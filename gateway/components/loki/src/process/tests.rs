@@ -690,6 +690,37 @@ fn windows_event_messages_are_parsed() {
     );
 }
 
+/// The names of the warnings after a logfmt line.
+fn warning_names(stages: &str) -> Vec<String> {
+    let arguments: Arguments = decode(&format!("forward_to = []\n{stages}")).unwrap();
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+    let ctx = ComponentContext::alone("loki.process.test", services);
+    let pipeline = StagePipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx)).unwrap();
+    process_payload(&pipeline, &payload_of(&["level=info"]));
+    let mut names = Vec::from_iter(
+        ctx.states()
+            .input_errors()
+            .into_iter()
+            .map(|state| state.name),
+    );
+    names.sort();
+    names
+}
+
+#[test]
+fn warnings_distinguish_rare_fields_and_survive_an_inserted_stage() {
+    let stages = r#"stage.logfmt { mapping = { level = "", error = "" } }
+        stage.regex { expression = "(?P<panic>panic)" }
+        stage.labels { values = { error = "", level = "levle" } }"#;
+    let names = warning_names(stages);
+    assert_eq!(names.len(), 3, "{names:?}");
+    assert_eq!(names[0], "absent field error of stage.labels");
+    assert_eq!(names[2], "source levle of stage.labels");
+
+    let inserted = r#"stage.regex { expression = "(?P<all>.+)" }"#;
+    assert_eq!(warning_names(&format!("{inserted}\n{stages}")), names);
+}
+
 #[test]
 fn metrics_stage_exposes_metrics() {
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
