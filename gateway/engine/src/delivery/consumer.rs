@@ -120,6 +120,8 @@ impl QueueConsumer {
         let mut records_at_last_failure = None;
         let health = &self.sender.health;
         health.record_delay(self.slot.pair.end_at_open);
+        // The acknowledgements that the WAL has restored must survive another crash.
+        self.queue.save_acks();
         while let Some(Err(error)) = stop.run_until_cancelled(self.load_parked()).await {
             stop.run_until_cancelled(sleep(self.report_read_error(error.into())))
                 .await;
