@@ -5,7 +5,13 @@ mod startup;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use ring::{
@@ -156,6 +162,12 @@ impl ClusterNode {
     pub fn member(&self) -> Option<String> {
         let node = self.node.as_ref()?;
         Some(node.shared.views.borrow().me().to_owned())
+    }
+
+    /// The address by which peers know this node's host, or `None` without a cluster.
+    pub(crate) fn advertised_ip(&self) -> Option<IpAddr> {
+        let view = self.node.as_ref()?.shared.view();
+        Some(view.member(view.me())?.gossip.ip())
     }
 
     /// The cluster's name, or an empty string without a cluster.

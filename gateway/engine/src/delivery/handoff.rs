@@ -8,6 +8,7 @@
 //! consumer. Records are neither decoded nor split by owner: [`order`](super::order) makes newer data wait for
 //! them, whichever node holds them.
 
+mod eligibility;
 mod inbox;
 mod peers;
 mod source;

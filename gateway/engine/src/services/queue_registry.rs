@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures::FutureExt;
+use http::Uri;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
@@ -27,6 +28,8 @@ pub struct QueueLockRegistry {
     /// The names of the client headers that each running destination forwards.
     headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
     limits: Mutex<HashMap<Arc<str>, Weak<DestinationLimits>>>,
+    /// The URLs of each destination. They outlast its sender, because the handoff runs after that.
+    urls: Mutex<HashMap<Arc<str>, Vec<Uri>>>,
     /// The IDs of the components in the latest configuration.
     pub configured: tokio::sync::watch::Sender<Vec<Arc<str>>>,
 }
@@ -102,6 +105,18 @@ impl QueueLockRegistry {
         let new = Arc::default();
         locks.insert(queue.to_owned(), Arc::downgrade(&new));
         new
+    }
+
+    pub(crate) fn set_urls(&self, destination: Arc<str>, urls: Vec<Uri>) {
+        self.urls.lock().insert(destination, urls);
+    }
+
+    pub(crate) fn urls_of(&self, destination: &str) -> Vec<Uri> {
+        self.urls
+            .lock()
+            .get(destination)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Registers a destination as running until the result is dropped. The result is notified when

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::wire::{EndpointReference, HANDLER, HandoffChunk, HandoffRecord};
+use super::{
+    eligibility::backend_fingerprint,
+    wire::{EndpointReference, HANDLER, HandoffChunk, HandoffRecord},
+};
 use crate::{
     batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
     cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
@@ -71,6 +74,7 @@ struct InboxState {
 struct DestinationLookup {
     source: (String, Option<EndpointReference>),
     name: Arc<str>,
+    backend: u64,
     /// The totals of its queues, if it drops its oldest data at a limit.
     evicting: Option<wal::QueueStats>,
     expires: Instant,
@@ -184,6 +188,12 @@ impl HandoffInbox {
                 _ => self.look_up(source)?,
             };
             let lookup = state.last_lookup.insert(lookup);
+            if chunk
+                .backend
+                .is_some_and(|backend| backend != lookup.backend)
+            {
+                return Err(InboxError::UnknownDestination(destination.to_owned()));
+            }
             if let Some(totals) = &mut lookup.evicting {
                 reserve_capacity(totals, records)?;
             }
@@ -238,6 +248,7 @@ impl HandoffInbox {
         });
         Ok(DestinationLookup {
             source,
+            backend: backend_fingerprint(&self.services, &name),
             name,
             evicting: totals.filter(evicts),
             expires: Instant::now() + LOOKUP_LIFETIME,

@@ -23,7 +23,11 @@ pub async fn hand_off_to_peers(
     let cluster = services.cluster();
     cluster.set_handing_off(true);
     let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
-    let summary = source.with_purpose(purpose).run(timeout).await;
+    let source = match purpose {
+        HandoffPurpose::Decommission => source,
+        HandoffPurpose::Shutdown => source.at_shutdown_of(services),
+    };
+    let summary = source.run(timeout).await;
     if summary.records > 0 {
         tokio::time::sleep(HANDOFF_OVERLAP).await;
     }

@@ -15,11 +15,15 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::wire::{EndpointReference, HandoffChunk, HandoffRecord};
+use super::{
+    eligibility::{backend_fingerprint, may_move},
+    wire::{EndpointReference, HandoffChunk, HandoffRecord},
+};
 use crate::{
     batch::{QueueKey, QueueLocation, Signal, dead_letters_of},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
+    services::Services,
 };
 
 /// The size of a chunk. A peer must be able to store it within the timeout of a peer request.
@@ -62,7 +66,7 @@ pub enum HandoffPurpose {
     /// The disk will be deleted, so all data moves, and the handoff waits for nodes that restart.
     Decommission,
     /// The node may restart, or the whole cluster may be stopping. The handoff waits for no absent
-    /// node, and dead letters stay, so that they do not slow down every restart.
+    /// node, and moves only the data that another node would deliver in the same way.
     Shutdown,
 }
 
@@ -98,9 +102,10 @@ pub struct HandoffSource<'a> {
     wal: &'a wal::Wal,
     handovers: HandoverTimes,
     target: &'a dyn HandoffTarget,
-    purpose: HandoffPurpose,
-    /// By destination.
-    endpoints: HashMap<String, Option<EndpointReference>>,
+    /// The node's services, for [`HandoffPurpose::Shutdown`].
+    shutdown: Option<&'a Services>,
+    /// The `endpoint` and `backend` of the chunks, by destination.
+    endpoints: HashMap<String, (Option<EndpointReference>, Option<u64>)>,
     /// The nodes that are skipped until the next pass over the queues.
     unreachable: HashSet<String>,
     summary: HandoffSummary,
@@ -113,15 +118,18 @@ impl<'a> HandoffSource<'a> {
             wal,
             handovers,
             target,
-            purpose: HandoffPurpose::Decommission,
+            shutdown: None,
             endpoints: HashMap::new(),
             unreachable: HashSet::new(),
             summary: HandoffSummary::default(),
         }
     }
 
-    pub(super) fn with_purpose(self, purpose: HandoffPurpose) -> Self {
-        Self { purpose, ..self }
+    pub(super) fn at_shutdown_of(self, services: &'a Services) -> Self {
+        Self {
+            shutdown: Some(services),
+            ..self
+        }
     }
 
     /// Runs until the WAL is empty, the handoff stalls or `limit` has passed. Data that no node has
@@ -149,12 +157,12 @@ impl<'a> HandoffSource<'a> {
     fn pending(&self) -> Vec<(String, wal::QueueStats)> {
         let queues = self.wal.iter_queues().filter(|stats| stats.records > 0);
         let queues = queues.filter_map(|stats| {
-            let destination = match dead_letters_of(&stats.name) {
-                Some(_) if self.purpose == HandoffPurpose::Shutdown => return None,
-                Some(destination) => destination.to_owned(),
-                None => QueueKey::parse(&stats.name)?.0.to_owned(),
-            };
-            Some((destination, stats))
+            let owner = || QueueKey::parse(&stats.name).map(|(owner, _)| owner);
+            let destination = dead_letters_of(&stats.name).or_else(owner)?.to_owned();
+            let moves = self
+                .shutdown
+                .is_none_or(|services| may_move(services, &stats.name));
+            moves.then_some((destination, stats))
         });
         let mut queues: Vec<_> = queues.collect();
         queues.sort_by_cached_key(|(destination, stats)| {
@@ -200,17 +208,16 @@ impl<'a> HandoffSource<'a> {
     }
 
     fn stall_timeout(&self) -> Duration {
-        match self.purpose {
-            HandoffPurpose::Decommission => STALL_TIMEOUT,
-            HandoffPurpose::Shutdown if self.target.nodes().is_empty() => Duration::ZERO,
-            HandoffPurpose::Shutdown => SHUTDOWN_STALL_TIMEOUT,
+        match self.shutdown {
+            None => STALL_TIMEOUT,
+            Some(_) if self.target.nodes().is_empty() => Duration::ZERO,
+            Some(_) => SHUTDOWN_STALL_TIMEOUT,
         }
     }
 
     /// Whether a chunk with an unknown outcome is worth retrying on this node.
     fn waits_for(&self, node: &str) -> bool {
-        self.purpose == HandoffPurpose::Decommission
-            || self.target.nodes().iter().any(|active| active == node)
+        self.shutdown.is_none() || self.target.nodes().iter().any(|active| active == node)
     }
 
     /// Sends a queue to one node, and what that node does not accept to the next.
@@ -224,12 +231,24 @@ impl<'a> HandoffSource<'a> {
             return Ok(());
         };
 
-        let endpoint = self.endpoints.entry(destination.to_owned());
+        let known = self.endpoints.entry(destination.to_owned());
+        let (endpoint, backend) = *known.or_insert_with(|| {
+            let mut endpoint = EndpointReference::for_destination(self.wal, destination);
+            if let Some(endpoint) = &mut endpoint {
+                // Older versions ignore `backend`, and accept any URL for an only endpoint.
+                endpoint.is_only &= self.shutdown.is_none();
+            }
+            (
+                endpoint,
+                self.shutdown
+                    .map(|services| backend_fingerprint(services, destination)),
+            )
+        });
         let header = HandoffChunk {
             queue: name.to_owned(),
             origin: xxh3_64_with_seed(name.as_bytes(), identity),
-            endpoint: *endpoint
-                .or_insert_with(|| EndpointReference::for_destination(self.wal, destination)),
+            endpoint,
+            backend,
             ..HandoffChunk::default()
         };
 

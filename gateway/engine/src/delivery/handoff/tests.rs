@@ -346,3 +346,51 @@ async fn data_follows_its_endpoint_when_queue_names_differ() {
     assert_eq!(peer.records(&names[0]).len(), 3);
     assert!(peer.records(EXPORTER).is_empty());
 }
+
+#[tokio::test]
+async fn shutdown_moves_a_queue_only_to_a_node_with_the_same_backend() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, other, same] = open_nodes(directory.path());
+    for (node, url) in [
+        (&source, "http://a"),
+        (&other, "http://b"),
+        (&same, "http://a"),
+    ] {
+        node.services
+            .queues()
+            .set_urls(EXPORTER.into(), vec![url.parse().unwrap()]);
+    }
+    source.fill(QUEUE, 5).await;
+
+    for (peer, expected) in [(&other, 0), (&same, 5)] {
+        let target = faulty_target(&[peer], |_, _| Fault::None);
+        let handoff = HandoffSource::new(source.services.wal(), HandoverTimes::default(), &target);
+        handoff
+            .at_shutdown_of(&source.services)
+            .run(Duration::MAX)
+            .await;
+        assert_eq!(peer.records(EXPORTER).len(), expected);
+        assert_eq!(source.records(EXPORTER).len(), 5 - expected);
+    }
+}
+
+#[tokio::test]
+async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
+    const LOGS: &str = "loki.write.out/logs/team";
+    let directory = tempfile::tempdir().unwrap();
+    let [node] = open_nodes(directory.path());
+    let moves = |queue: &str| super::eligibility::may_move(&node.services, queue);
+    assert!(moves(QUEUE) && moves(LOGS));
+    assert!(!moves("m.x/otelcol.exporter.file.out/traces/team"));
+    assert!(!moves("dead-letters/@team/loki.write.out"));
+
+    let ids = [Arc::from("m.x/loki.source.file.pods")];
+    node.services
+        .configured()
+        .replace(&Arc::default(), ids.into());
+    assert!(moves(QUEUE) && !moves(LOGS));
+
+    node.services.ledger().restore_pauses(directory.path());
+    node.services.ledger().pause(EXPORTER).unwrap();
+    assert!(!moves(QUEUE));
+}

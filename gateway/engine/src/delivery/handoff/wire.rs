@@ -23,6 +23,9 @@ pub(super) struct HandoffChunk {
     pub(super) endpoint: Option<EndpointReference>,
     #[prost(message, repeated, tag = "4")]
     pub(super) records: Vec<HandoffRecord>,
+    /// If set, the receiver refuses the chunk unless its backend has the same fingerprint.
+    #[prost(fixed64, optional, tag = "5")]
+    pub(super) backend: Option<u64>,
     /// Replaces `queue` for a local tenant. A version without local tenants then refuses the chunk,
     /// instead of sending the tenant's name to backends.
     #[prost(string, optional, tag = "15")]
