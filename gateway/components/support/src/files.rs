@@ -14,6 +14,7 @@ mod name_pattern;
 mod open_file;
 mod pacing;
 mod pattern;
+mod pod_log;
 mod read_threads;
 mod reader;
 mod search;

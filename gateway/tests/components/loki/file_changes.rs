@@ -368,3 +368,20 @@ async fn flush_period_includes_the_time_before_the_start() {
     host.loki.until_lines(1).await;
     assert_eq!(host.received(), ["START\n more"]);
 }
+
+#[tokio::test]
+async fn restart_of_a_container_completes_its_last_record() {
+    let host = AgentHost::new(FileReader::Filelog, true).await;
+    let container = host.directory.path().join("shop_web_u/app");
+    fs::create_dir_all(&container).unwrap();
+    fs::write(container.join("0.log"), "START 0\n more\n").unwrap();
+    fs::write(container.join("1.log"), "START 1\n").unwrap();
+
+    let config = host.config("a").replace("*.txt", "shop_*/app/*.log");
+    let flags = ["--stability.level=experimental"];
+    let _gateway = Gateway::start(host.directory.path(), &config, &flags)
+        .await
+        .unwrap();
+    host.loki.until_lines(1).await;
+    assert_eq!(host.received(), ["START 0\n more"]);
+}

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Flush, LineBuffer, TailContext,
+    LineBuffer, TailContext,
     line_batch::{LineBatch, add_drops, merge_payloads},
     reader::{BLOCKED_AFTER, LARGE_READ_BYTES, LINES_AT_ONCE, TailedFile},
 };
@@ -81,7 +81,7 @@ pub(super) async fn forward_group<L: LineBuffer>(
         }
         file.process();
         if !file.open.lines.has_unprocessed() {
-            file.take_batch(Flush::Expired);
+            file.take_batch(file.due_flush);
             file.is_due = false;
             bytes += file.batch.as_ref().map_or(0, LineBatch::bytes);
         }

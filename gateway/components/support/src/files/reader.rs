@@ -20,6 +20,7 @@ use super::{
     line_batch::{LineBatch, merge_payloads},
     open_file::{FileStage, OpenFile},
     pacing::ReadPacer,
+    pod_log::next_instance_path,
 };
 use crate::{
     clock,
@@ -45,6 +46,9 @@ const NEWLINE_WAIT: Duration = Duration::from_secs(60);
 
 /// How long a removed file keeps an incomplete record, in case a renamed source takes it over.
 const COMPLETION_WAIT: Duration = Duration::from_secs(2);
+
+/// How long the log of a restarted container must be idle before its last record counts as complete.
+const RESTART_WAIT: Duration = Duration::from_millis(500);
 
 /// At shutdown, a writer that pauses this long is assumed to be between two records.
 const WRITER_PAUSE: Duration = Duration::from_millis(25);
@@ -90,6 +94,8 @@ pub(super) struct TailedFile<L> {
     pub(super) waits_at_end: bool,
     /// Whether the last poll found data that has not been read yet.
     pub(super) has_news: bool,
+    /// The incomplete records to flush after the last poll.
+    pub(super) due_flush: Flush,
     /// Whether there is data to read, flush or commit.
     pub(super) is_due: bool,
 }
@@ -119,6 +125,7 @@ impl<L: LineBuffer> TailedFile<L> {
             published: None,
             waits_at_end: false,
             has_news: false,
+            due_flush: Flush::Expired,
             is_due: false,
         }
     }
@@ -143,10 +150,27 @@ impl<L: LineBuffer> TailedFile<L> {
         if self.has_news {
             self.news = Instant::now();
         }
+        self.due_flush = if self.holds_final_record() {
+            Flush::Everything
+        } else {
+            Flush::Expired
+        };
         self.is_due = self.has_news
             || self.batch.is_some()
             || self.open.lines.has_unprocessed()
-            || self.buffer.is_late();
+            || self.needs_flush();
+    }
+
+    /// Whether lines of a container that has restarted are held. Nothing can follow them, and the
+    /// kubelet deletes their file at the next restart. Blocks.
+    fn holds_final_record(&self) -> bool {
+        !self.open.lines.is_empty()
+            && self.news.elapsed() >= RESTART_WAIT
+            && next_instance_path(&self.key.path).is_some_and(|next| next.exists())
+    }
+
+    fn needs_flush(&self) -> bool {
+        self.due_flush == Flush::Everything || self.buffer.is_late()
     }
 
     /// Whether the file should be polled at the highest frequency.
@@ -181,9 +205,9 @@ impl<L: LineBuffer> TailedFile<L> {
     ) -> Option<()> {
         // A batch from a group needs no turn, so blocked files do not use up the turns of others.
         self.commit(work, interrupt).await?;
-        if self.has_news || self.open.lines.has_unprocessed() || self.buffer.is_late() {
+        if self.has_news || self.open.lines.has_unprocessed() || self.needs_flush() {
             self.read_all(work, interrupt).await?;
-            self.take_batch(Flush::Expired);
+            self.take_batch(self.due_flush);
             self.commit(work, interrupt).await?;
         }
         self.caught_up(work);
