@@ -347,6 +347,7 @@ fn handoff_uses_either_the_hook_or_the_flag() {
         (json!({}), (true, false)),
         (json!({"config": "http { }"}), (false, true)),
         (json!({"handoffTimeout": "0s"}), (false, false)),
+        (json!({"handoffTimeout": ""}), (false, false)),
         (json!({"mode": "daemonset"}), (false, false)),
     ] {
         let release = HelmRelease::render(&values);
@@ -355,10 +356,8 @@ fn handoff_uses_either_the_hook_or_the_flag() {
             .arguments()
             .contains(&"--cluster.handoff-timeout=4m");
         assert_eq!(
-            release
-                .arguments()
-                .contains(&"--cluster.handoff-timeout=0s"),
-            values["handoffTimeout"] == "0s",
+            release.variable("CORTEN_CLUSTER_HANDOFF_TIMEOUT")["value"] == "0s",
+            values["handoffTimeout"].is_string(),
             "{values}"
         );
         assert_eq!(

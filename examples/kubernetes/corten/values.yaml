@@ -182,7 +182,7 @@ resources:
     # Corten sizes its buffers from this limit, so it needs no memory flag.
     memory: 1Gi
 
-# How long a terminating pod keeps delivering queued data. Empty uses Corten's default.
+# How long a terminating pod keeps delivering queued data.
 drainTimeout: ""
 
 # How long a clustered pod then hands the remaining data to other pods. The rest stays on its volume.

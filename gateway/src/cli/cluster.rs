@@ -133,10 +133,12 @@ pub struct ClusterOptions {
     pub timeout_scale: std::num::NonZeroU8,
 
     /// How long a shutdown may take to hand the data that remains after the drain to other members.
-    /// With 0s, that data stays in the WAL until the next start. Default: as long as a shutdown of
-    /// 30s allows, or 0s with --storage.drain-timeout=0s
+    /// With 0s, that data stays in the WAL until the next start. Default:
+    /// $CORTEN_CLUSTER_HANDOFF_TIMEOUT, or as long as a shutdown of 30s allows, or 0s with
+    /// --storage.drain-timeout=0s
     #[arg(
         long = "cluster.handoff-timeout",
+ env = "CORTEN_CLUSTER_HANDOFF_TIMEOUT",
         value_name = "DURATION",
         value_parser = duration
     )]

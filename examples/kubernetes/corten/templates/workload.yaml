@@ -114,8 +114,6 @@ spec:
             - --cluster.key-file=/etc/corten/cluster/key
             {{- if eq (include "corten.handoff" .) "sigterm" }}
             - --cluster.handoff-timeout={{ .Values.handoffTimeout }}
-            {{- else if and .Values.handoffTimeout (not (include "corten.handoff" .)) }}
-            - --cluster.handoff-timeout=0s
             {{- end }}
             {{- if .Values.waitForSize }}
             - --cluster.wait-for-size={{ .Values.waitForSize }}
@@ -142,6 +140,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: {{ $path }}
+            {{- end }}
+            {{- if and $clustered (not (include "corten.handoff" .)) }}
+            {{- /* A pinned image that predates the flag would not start with it. */}}
+            - name: CORTEN_CLUSTER_HANDOFF_TIMEOUT
+              value: 0s
             {{- end }}
             - name: LISTEN_HOST
               value: {{ $host | quote }}
