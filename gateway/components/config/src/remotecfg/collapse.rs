@@ -1,6 +1,6 @@
 //! Compares the volume of each source and destination that both revisions have.
 
-use engine::batch::Signal;
+use engine::batch::{Signal, exporter_type};
 
 use super::{
     decision::{Baseline, COLLAPSED_VOLUME, JUDGED_ITEMS_MIN},
@@ -29,7 +29,8 @@ impl Baseline {
         trial: &PeriodSummary,
         key: &(String, Signal),
     ) -> Option<VolumeComparison> {
-        let removed = match trial.ends.get(&key.0)? {
+        let name = name_in_trial(self.periods.last()?, trial, key)?;
+        let removed = match trial.ends.get(&name)? {
             PipelineEnd::Source => 0.0,
             PipelineEnd::Destination => removed_input(self.periods.last()?, trial, key.1),
         };
@@ -41,7 +42,7 @@ impl Baseline {
         }
 
         let is_even = highest <= EVEN_SPREAD_MAX * lowest;
-        let [first, second] = trial.halves(key);
+        let [first, second] = trial.halves(&(name, key.1));
         // Open connections, or the old lines of another file, can fill the first half.
         let has_stopped = is_even && second == 0.0;
         let rate = if has_stopped {
@@ -62,6 +63,29 @@ impl Baseline {
     }
 }
 
+/// A destination counts as renamed if exactly one of its protocol and signal has replaced one other.
+fn name_in_trial(
+    good: &PeriodSummary,
+    trial: &PeriodSummary,
+    key: &(String, Signal),
+) -> Option<String> {
+    if trial.ends.contains_key(&key.0) {
+        return Some(key.0.clone());
+    }
+    let only_in = |period: &PeriodSummary, other: &PeriodSummary| -> Vec<String> {
+        period
+            .rates_of(PipelineEnd::Destination, key.1)
+            .map(|(name, _)| name.clone())
+            .filter(|name| {
+                !other.ends.contains_key(name) && exporter_type(name) == exporter_type(&key.0)
+            })
+            .collect()
+    };
+    let mut added = only_in(trial, good);
+    let is_pair = added.len() == 1 && only_in(good, trial).len() == 1;
+    added.pop().filter(|_| is_pair)
+}
+
 /// The rate that a destination may lack because the revision has removed sources.
 fn removed_input(good: &PeriodSummary, trial: &PeriodSummary, signal: Signal) -> f64 {
     let only_in = |period: &PeriodSummary, other: &PeriodSummary| {
@@ -74,8 +98,15 @@ fn removed_input(good: &PeriodSummary, trial: &PeriodSummary, signal: Signal) ->
     (only_in(good, trial) - only_in(trial, good)).max(0.0)
 }
 
-/// The share of a signal's volume that must remain. Removed destinations may have received copies.
+/// The share of a signal's volume that must remain. Removed destinations may have received copies,
+/// unless others replace them.
 pub(super) fn expected_share(good: &PeriodSummary, trial: &PeriodSummary, signal: Signal) -> f64 {
+    if trial
+        .rates_of(PipelineEnd::Destination, signal)
+        .any(|(name, _)| !good.ends.contains_key(name))
+    {
+        return 1.0;
+    }
     let (mut all, mut kept, mut largest) = (0.0, 0.0, 0.0_f64);
     for (name, [first, second]) in good.rates_of(PipelineEnd::Destination, signal) {
         let rate = first.midpoint(second);

@@ -242,7 +242,9 @@ impl ConfigPoller {
         if message == self.health_message {
             return;
         }
-        if is_healthy {
+        if message.is_empty() {
+            tracing::info!(block = "remotecfg", "the server responds again");
+        } else if is_healthy {
             tracing::info!(block = "remotecfg", "{message}");
         } else {
             tracing::error!(block = "remotecfg", "{message}");

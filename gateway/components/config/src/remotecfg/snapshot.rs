@@ -78,7 +78,7 @@ impl DeliverySnapshot {
             snapshot.components.insert(id.to_owned());
             if component.is_source {
                 snapshot.ends.insert(id.to_owned(), PipelineEnd::Source);
-            } else if !component.forwards_data && exporter_type(id).is_some() {
+            } else if !component.forwards_data && delivers_to_backend(id) {
                 let mut names: Vec<&Arc<str>> = senders
                     .iter()
                     .filter(|sender| component_of(sender) == id)
@@ -163,7 +163,7 @@ impl DeliverySnapshot {
             *self.received.entry(key).or_default() += account.accepted;
             return;
         }
-        if forwards_data || exporter_type(&account.component).is_none() {
+        if forwards_data || !delivers_to_backend(&account.component) {
             return;
         }
 
@@ -175,5 +175,29 @@ impl DeliverySnapshot {
                 totals.failure = Some(failure.message.clone());
             }
         }
+    }
+}
+
+/// The ledger also counts debug output as delivered, although it never leaves the edge.
+fn delivers_to_backend(id: &str) -> bool {
+    exporter_type(id).is_some() && !id.contains("/otelcol.exporter.debug.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_exporter_is_no_destination() {
+        let components = ["debug", "otlp"].map(|name| RemoteComponent {
+            id: format!("remotecfg/otelcol.exporter.{name}.a").into(),
+            forwards_data: false,
+            is_source: false,
+        });
+        let ends = DeliverySnapshot::new(&components, &[], &[]).ends;
+        assert_eq!(
+            Vec::from_iter(ends.into_keys()),
+            ["remotecfg/otelcol.exporter.otlp.a"]
+        );
     }
 }

@@ -100,6 +100,7 @@ impl EdgeModel {
             _ => (items - rejected, rejected),
         };
         let exporters: &[&str] = match index {
+            0 if self.has("renamed") => &["remotecfg/loki.write.renamed"],
             0 if self.has("split") => &[SECOND_EXPORTER],
             _ if self.has("mirrored") => &[EXPORTER, SECOND_EXPORTER],
             _ => &[EXPORTER],

@@ -51,6 +51,13 @@ async fn each_component_is_judged() {
             "logs 96%",
         ),
         ("good", "removed", Verified, "logs 96%"),
+        ("split", "renamed", Verified, "logs 100%"),
+        (
+            "split",
+            "renamed unrouted",
+            Failed,
+            "second: logs arrive at 0%",
+        ),
         ("good", "moved", Verified, "logs 100%"),
         ("mirrored", "removed", Verified, "logs 96%"),
         (
