@@ -24,6 +24,7 @@ pub trait Destination: Send + Sync + 'static {
     fn send(&self, request: ExportRequest) -> SendFuture<'_>;
 
     /// Where a signal is sent over TCP, if one of Corten's receivers supports the protocol.
+    /// Without a URL, the default handoff leaves the destination's queues on this node.
     fn url(&self, _signal: Signal) -> Option<&Uri> {
         None
     }

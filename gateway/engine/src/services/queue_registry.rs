@@ -111,12 +111,13 @@ impl QueueLockRegistry {
         self.urls.lock().insert(destination, urls);
     }
 
-    pub(crate) fn urls_of(&self, destination: &str) -> Vec<Uri> {
-        self.urls
-            .lock()
-            .get(destination)
-            .cloned()
-            .unwrap_or_default()
+    /// `None` for a sender that reports no URL. The list is empty for queues that their name alone
+    /// identifies, such as those of a sampler or a load balancer.
+    pub(crate) fn urls_of(&self, destination: &str) -> Option<Vec<Uri>> {
+        match self.urls.lock().get(destination) {
+            Some(urls) => (!urls.is_empty()).then(|| urls.clone()),
+            None => Some(Vec::new()),
+        }
     }
 
     /// Registers a destination as running until the result is dropped. The result is notified when

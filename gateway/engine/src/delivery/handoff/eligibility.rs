@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::EndpointReference;
 use crate::{
-    batch::{QueueKey, Signal, component_of},
+    batch::{QueueKey, Signal},
     services::Services,
 };
 
@@ -23,8 +23,6 @@ const HOST_LOG_SOURCES: [&str; 5] = [
     "otelcol.receiver.journald",
 ];
 
-const FILE_EXPORTERS: [&str; 2] = ["otelcol.exporter.file", "otelcol.exporter.logfile"];
-
 /// Whether a queue may move. Dead letters stay, so that they do not slow down every restart.
 pub(super) fn may_move(services: &Services, queue: &str) -> bool {
     let Some((destination, key)) = QueueKey::parse(queue) else {
@@ -33,19 +31,20 @@ pub(super) fn may_move(services: &Services, queue: &str) -> bool {
     let reads_host_logs = |id: &str| HOST_LOG_SOURCES.contains(&component_type(id));
     let pauses = services.ledger().paused_queues();
     pauses.find_pause(destination).is_none()
-        && !FILE_EXPORTERS.contains(&component_type(component_of(destination)))
+        && services.queues().urls_of(destination).is_some()
         && !(key.signal == Signal::Logs && services.configured().any(reads_host_logs))
 }
 
-/// A hash that is equal on two nodes if a destination has the same backend on both.
-pub(super) fn backend_fingerprint(services: &Services, destination: &str) -> u64 {
+/// A hash that is equal on two nodes if a destination has the same backend on both. `None` if
+/// the backends cannot be compared.
+pub(super) fn backend_fingerprint(services: &Services, destination: &str) -> Option<u64> {
     let endpoint = EndpointReference::for_destination(services.wal(), destination);
-    let urls = services.queues().urls_of(destination);
+    let urls = services.queues().urls_of(destination)?;
     let host = services.cluster().advertised_ip();
     let seed = endpoint.map_or(0, |endpoint| endpoint.fingerprint);
-    urls.iter().fold(seed, |seed, url| {
+    Some(urls.iter().fold(seed, |seed, url| {
         xxh3_64_with_seed(qualify_url(url, host).as_bytes(), seed)
-    })
+    }))
 }
 
 /// A loopback URL names another backend on each host.

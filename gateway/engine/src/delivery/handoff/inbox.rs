@@ -74,7 +74,7 @@ struct InboxState {
 struct DestinationLookup {
     source: (String, Option<EndpointReference>),
     name: Arc<str>,
-    backend: u64,
+    backend: Option<u64>,
     /// The totals of its queues, if it drops its oldest data at a limit.
     evicting: Option<wal::QueueStats>,
     expires: Instant,
@@ -188,10 +188,7 @@ impl HandoffInbox {
                 _ => self.look_up(source)?,
             };
             let lookup = state.last_lookup.insert(lookup);
-            if chunk
-                .backend
-                .is_some_and(|backend| backend != lookup.backend)
-            {
+            if chunk.backend.is_some() && chunk.backend != lookup.backend {
                 return Err(InboxError::UnknownDestination(destination.to_owned()));
             }
             if let Some(totals) = &mut lookup.evicting {

@@ -241,7 +241,7 @@ impl<'a> HandoffSource<'a> {
             (
                 endpoint,
                 self.shutdown
-                    .map(|services| backend_fingerprint(services, destination)),
+                    .and_then(|services| backend_fingerprint(services, destination)),
             )
         });
         let header = HandoffChunk {

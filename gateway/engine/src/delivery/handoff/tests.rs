@@ -381,7 +381,13 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     let [node] = open_nodes(directory.path());
     let moves = |queue: &str| super::eligibility::may_move(&node.services, queue);
     assert!(moves(QUEUE) && moves(LOGS));
-    assert!(!moves("m.x/otelcol.exporter.file.out/traces/team"));
+    for exporter in [
+        "m.x/otelcol.exporter.file.out",
+        "otelcol.exporter.kafka.out",
+    ] {
+        node.services.queues().set_urls(exporter.into(), Vec::new());
+        assert!(!moves(&format!("{exporter}/traces/team")));
+    }
     assert!(!moves("dead-letters/@team/loki.write.out"));
 
     let ids = [Arc::from("m.x/loki.source.file.pods")];

@@ -147,6 +147,11 @@ impl DiskProbe for Host {
 pub(super) struct Egress(pub(super) Host, pub(super) Arc<ModelBackend>);
 
 impl Destination for Egress {
+    fn url(&self, _: crate::batch::Signal) -> Option<&http::Uri> {
+        static URL: std::sync::OnceLock<http::Uri> = std::sync::OnceLock::new();
+        Some(URL.get_or_init(|| http::Uri::from_static("http://backend.invalid")))
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         if self.0.has_fault(Fault::BrokenEgress) {
             return Box::pin(async {
