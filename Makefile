@@ -66,7 +66,7 @@ SLOW_TESTS := $(shell grep '^[a-z]' .ci/slow-tests)
 # Many tests wait for a timer or a process, so one thread per core would leave the cores half idle.
 test: export RUST_TEST_THREADS ?= $(shell expr "$$(nproc)" + 2)
 test: tools
-	$(CARGO) test $(WORKSPACE) --no-fail-fast -- --skip nightly:: $(SLOW_TESTS:%=--skip %)
+	$(CARGO) test $(WORKSPACE) --no-fail-fast
 
 check: tools
 	.ci/toolchain --check
@@ -161,14 +161,14 @@ kafka-queues:       tested ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
 kafka-recovery:     tested ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
 kafka-release:      build  ; $(E2E)/kafka/run $(CORTEN)
 kafka-scenarios:    tested ; $(E2E)/kafka/run $(TESTED) scenarios
-long-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- nightly::
+long-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS:%=--skip %)
 lost-node:          tested ; $(E2E)/kafka/run-log lost_node $(TESTED)
-memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
+memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --include-ignored --nocapture
 memory-limit:       build  ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(ARGS)
 prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)
 sdk:                tested ; $(E2E)/sdk/run $(TESTED)
 sick-node:          tested ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
-slow-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --skip nightly:: $(SLOW_TESTS)
+slow-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS)
 stores:             tested ; $(E2E)/stores/run $(TESTED) $(TOOLS) $(ARGS)
 syslog:             tested ; $(E2E)/syslog/run $(TESTED)
 tenant-churn:       build  ; $(PYTHON) $(E2E)/tenants/churn.py $(CORTEN) $(ARGS)

@@ -44,16 +44,19 @@ async fn play_at(rate: f64, fault: FaultScenario, count: u64, duration: Duration
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn acknowledged_data_survives_kills() {
     play(FaultScenario::Kills, 20, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn nothing_is_acknowledged_without_a_disk() {
     play(FaultScenario::LostDisk, 2, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn cluster_loses_nothing_with_kills_and_an_outage() {
     let _serial = SERIAL.lock().await;
     let options = loadtest::cluster_outage::OutageOptions {
@@ -70,60 +73,63 @@ async fn cluster_loses_nothing_with_kills_and_an_outage() {
     assert!(report.passed(), "{progress}");
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn acknowledged_data_survives_power_cuts() {
+    play(FaultScenario::PowerCuts, 20, Duration::ZERO).await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn acknowledged_data_survives_power_cuts() {
-        play(FaultScenario::PowerCuts, 20, Duration::ZERO).await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn full_disk_refuses_drains_and_recovers() {
+    play(FaultScenario::FullDisk, 2, Duration::ZERO).await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn full_disk_refuses_drains_and_recovers() {
-        play(FaultScenario::FullDisk, 2, Duration::ZERO).await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn slow_disk_causes_latency_and_backpressure() {
+    // Send more than fits in memory while the disk is stalled.
+    play_at(
+        4.0 * RATE,
+        FaultScenario::SlowDisk,
+        1,
+        Duration::from_secs(4),
+    )
+    .await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn slow_disk_causes_latency_and_backpressure() {
-        // Send more than fits in memory while the disk is stalled.
-        play_at(
-            4.0 * RATE,
-            FaultScenario::SlowDisk,
-            1,
-            Duration::from_secs(4),
-        )
-        .await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn outage_with_kills_loses_nothing_and_is_isolated() {
+    play(FaultScenario::Outage, 1, Duration::from_secs(6)).await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn outage_with_kills_loses_nothing_and_is_isolated() {
-        play(FaultScenario::Outage, 1, Duration::from_secs(6)).await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn exporter_honours_retry_after() {
+    play(FaultScenario::Storm, 1, Duration::from_secs(2)).await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn exporter_honours_retry_after() {
-        play(FaultScenario::Storm, 1, Duration::from_secs(2)).await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn noisy_tenant_does_not_affect_other_tenants() {
+    play_at(
+        RATE / 5.0,
+        FaultScenario::Tenants,
+        1,
+        Duration::from_secs(2),
+    )
+    .await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn noisy_tenant_does_not_affect_other_tenants() {
-        play_at(
-            RATE / 5.0,
-            FaultScenario::Tenants,
-            1,
-            Duration::from_secs(2),
-        )
-        .await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn mixed_faults_leak_no_memory_files_or_threads() {
+    play(FaultScenario::Soak, 1, Duration::from_secs(12)).await;
+}
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn mixed_faults_leak_no_memory_files_or_threads() {
-        play(FaultScenario::Soak, 1, Duration::from_secs(12)).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn cluster_converges_without_loss_after_node_and_network_faults() {
-        play(FaultScenario::Tier, 2, Duration::from_secs(5)).await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn cluster_converges_without_loss_after_node_and_network_faults() {
+    play(FaultScenario::Tier, 2, Duration::from_secs(5)).await;
 }

@@ -100,6 +100,7 @@ async fn synchronous_relay_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn system_that_discards_data_fails() {
     let swallow = "loadtest backend --grpc {grpc} --http {http}";
     let (report, progress) = run_scenario(swallow, &["500ms=http=503"]).await.unwrap();

@@ -106,20 +106,16 @@ async fn blocked_pipeline_does_not_stop_another() {
     assert_delivered(&gateway, lines).await;
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[tokio::test]
-    async fn filelog_files() {
-        let files = tempfile::tempdir().unwrap();
-        let lines = write_files(files.path(), "usual", 300, 2000, 300);
-        let pattern = files.path().join("*");
-        let arguments = format!("include = [{pattern:?}]\nstart_at = \"beginning\"");
-        assert_read_within_bound(
-            &to_otlp("otelcol.receiver.filelog", &arguments, "logs"),
-            lines,
-        )
-        .await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn filelog_files() {
+    let files = tempfile::tempdir().unwrap();
+    let lines = write_files(files.path(), "usual", 300, 2000, 300);
+    let pattern = files.path().join("*");
+    let arguments = format!("include = [{pattern:?}]\nstart_at = \"beginning\"");
+    assert_read_within_bound(
+        &to_otlp("otelcol.receiver.filelog", &arguments, "logs"),
+        lines,
+    )
+    .await;
 }

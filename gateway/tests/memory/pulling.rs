@@ -116,95 +116,96 @@ async fn pulled_data_belongs_to_the_default_tenant() {
     }
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
+#[tokio::test]
+#[ignore = "long"]
+async fn prometheus_scrape_of_large_responses() {
+    let target = |id| format!(r#"{{__address__ = "SERVER", id = "{id}"}},"#);
+    let targets: String = (0..4).map(target).collect();
+    let arguments =
+        format!("targets = [{targets}]\nscrape_interval = \"2s\"\nscrape_timeout = \"2s\"");
+    let pipeline = forwarding("prometheus.scrape", &arguments, PROMETHEUS);
+    let value = incompressible();
+    let lines: Vec<_> = (0..16 * budget_mib())
+        .map(|id| format!("m{id}{{a=\"{value}\"}} 1\n"))
+        .collect();
+    assert_pull_bounded(
+        &pipeline,
+        lines.concat().into(),
+        "not available: raise --memory.state-budget",
+    )
+    .await;
+}
 
-    #[tokio::test]
-    async fn prometheus_scrape_of_large_responses() {
-        let target = |id| format!(r#"{{__address__ = "SERVER", id = "{id}"}},"#);
-        let targets: String = (0..4).map(target).collect();
-        let arguments =
-            format!("targets = [{targets}]\nscrape_interval = \"2s\"\nscrape_timeout = \"2s\"");
-        let pipeline = forwarding("prometheus.scrape", &arguments, PROMETHEUS);
-        let value = incompressible();
-        let lines: Vec<_> = (0..16 * budget_mib())
-            .map(|id| format!("m{id}{{a=\"{value}\"}} 1\n"))
-            .collect();
-        assert_pull_bounded(
-            &pipeline,
-            lines.concat().into(),
-            "not available: raise --memory.state-budget",
-        )
-        .await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn pyroscope_scrape() {
+    let arguments = r#"targets = [{__address__ = "SERVER"}]
+    scrape_interval = "2s""#;
+    let pipeline = forwarding("pyroscope.scrape", arguments, PYROSCOPE);
+    assert_pull_bounded(&pipeline, vec![0; 65 << 20], "failed to scrape").await;
+}
 
-    #[tokio::test]
-    async fn pyroscope_scrape() {
-        let arguments = r#"targets = [{__address__ = "SERVER"}]
-        scrape_interval = "2s""#;
-        let pipeline = forwarding("pyroscope.scrape", arguments, PYROSCOPE);
-        assert_pull_bounded(&pipeline, vec![0; 65 << 20], "failed to scrape").await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn s3() {
+    let arguments = r#"start_time = "2026-01-01 01:00"
+    end_time = "2026-01-01 01:01"
+    s3downloader {
+        region              = "eu-west-1"
+        s3_bucket           = "test"
+        endpoint            = "http://SERVER"
+        s3_force_path_style = true
+    }"#;
+    let pipeline = to_otlp("otelcol.receiver.awss3", arguments, "logs");
+    assert_pull_bounded(&pipeline, gzip(&vec![0; 1 << 20]).repeat(1024), "skipping").await;
+}
 
-    #[tokio::test]
-    async fn s3() {
-        let arguments = r#"start_time = "2026-01-01 01:00"
-        end_time = "2026-01-01 01:01"
-        s3downloader {
-            region              = "eu-west-1"
-            s3_bucket           = "test"
-            endpoint            = "http://SERVER"
-            s3_force_path_style = true
-        }"#;
-        let pipeline = to_otlp("otelcol.receiver.awss3", arguments, "logs");
-        assert_pull_bounded(&pipeline, gzip(&vec![0; 1 << 20]).repeat(1024), "skipping").await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn cloudflare() {
+    let arguments = "api_token = \"t\"\nzone_id = \"z\"";
+    let pipeline = forwarding("loki.source.cloudflare", arguments, LOKI);
+    let body = format!("{}\n", long()).repeat(COPIES / 8);
+    assert_pull_bounded(&pipeline, body.into(), "\ncorten_queue_items{").await;
+}
 
-    #[tokio::test]
-    async fn cloudflare() {
-        let arguments = "api_token = \"t\"\nzone_id = \"z\"";
-        let pipeline = forwarding("loki.source.cloudflare", arguments, LOKI);
-        let body = format!("{}\n", long()).repeat(COPIES / 8);
-        assert_pull_bounded(&pipeline, body.into(), "\ncorten_queue_items{").await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn pubsub() {
+    let arguments = "pull {\nproject_id = \"p\"\nsubscription = \"s\"\n}";
+    let pipeline = forwarding("loki.source.gcplog", arguments, LOKI);
+    let entry = STANDARD.encode(json(r#"{"jsonPayload":[...]}"#, "[0]", TINY / 4));
+    let body =
+        format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{entry}"}}}}]}}"#);
+    assert_pull_bounded(&pipeline, body.into(), "\ncorten_queue_items{").await;
+}
 
-    #[tokio::test]
-    async fn pubsub() {
-        let arguments = "pull {\nproject_id = \"p\"\nsubscription = \"s\"\n}";
-        let pipeline = forwarding("loki.source.gcplog", arguments, LOKI);
-        let entry = STANDARD.encode(json(r#"{"jsonPayload":[...]}"#, "[0]", TINY / 4));
-        let body =
-            format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{entry}"}}}}]}}"#);
-        assert_pull_bounded(&pipeline, body.into(), "\ncorten_queue_items{").await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn pubsub_otlp() {
+    let arguments = r#"subscription = "projects/p/subscriptions/s"
+    encoding = "otlp_proto_log"
+    compression = "gzip""#;
+    let pipeline = to_otlp("otelcol.receiver.googlecloudpubsub", arguments, "logs");
+    let data = STANDARD.encode(gzip(&vec![0; 1 << 20]).repeat(1024));
+    let body = format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{data}"}}}}]}}"#);
+    assert_pull_bounded(&pipeline, body.into(), "not acknowledging").await;
+}
 
-    #[tokio::test]
-    async fn pubsub_otlp() {
-        let arguments = r#"subscription = "projects/p/subscriptions/s"
-        encoding = "otlp_proto_log"
-        compression = "gzip""#;
-        let pipeline = to_otlp("otelcol.receiver.googlecloudpubsub", arguments, "logs");
-        let data = STANDARD.encode(gzip(&vec![0; 1 << 20]).repeat(1024));
-        let body =
-            format!(r#"{{"receivedMessages":[{{"ackId":"1","message":{{"data":"{data}"}}}}]}}"#);
-        assert_pull_bounded(&pipeline, body.into(), "not acknowledging").await;
-    }
-
-    #[tokio::test]
-    async fn scraping_receivers() {
-        for (name, more, outcome) in [
-            (
-                "otelcol.receiver.kubeletstats",
-                "auth_type = \"none\"",
-                "parsing it needs more",
-            ),
-            ("otelcol.receiver.docker_stats", "", "parsing it needs more"),
-            ("otelcol.receiver.nginx", "", "stub_status"),
-        ] {
-            let arguments = format!("endpoint = \"http://SERVER\"\ninitial_delay = \"0s\"\n{more}");
-            let pipeline = to_otlp(name, &arguments, "metrics");
-            assert_pull_bounded(&pipeline, json("[...]", "[0] ", TINY / 2), outcome).await;
-        }
+#[tokio::test]
+#[ignore = "long"]
+async fn scraping_receivers() {
+    for (name, more, outcome) in [
+        (
+            "otelcol.receiver.kubeletstats",
+            "auth_type = \"none\"",
+            "parsing it needs more",
+        ),
+        ("otelcol.receiver.docker_stats", "", "parsing it needs more"),
+        ("otelcol.receiver.nginx", "", "stub_status"),
+    ] {
+        let arguments = format!("endpoint = \"http://SERVER\"\ninitial_delay = \"0s\"\n{more}");
+        let pipeline = to_otlp(name, &arguments, "metrics");
+        assert_pull_bounded(&pipeline, json("[...]", "[0] ", TINY / 2), outcome).await;
     }
 }

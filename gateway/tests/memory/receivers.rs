@@ -68,6 +68,7 @@ async fn otlp_http() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn loki_api() {
     let pipeline = loki_receiver(LOKI);
     assert_bounded(&pipeline, LOKI_RAW, TINY, short_lines).await;
@@ -96,6 +97,7 @@ async fn loki_api() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn remote_write_1() {
     let pipeline = remote_write_receiver(PROMETHEUS);
     let input = |count: usize| {
@@ -144,430 +146,453 @@ async fn request_that_decompresses_to_nearly_the_budget_is_refused() {
     }
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
+#[tokio::test]
+#[ignore = "long"]
+async fn beats() {
+    let pipeline = to_otlp("otelcol.receiver.beats", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let event = json(r#"{"a":[...]}"#, "{}", count);
+        [sized(b"2W\0\0\0\x012J\0\0\0\x01", event.len()), event].concat()
+    };
+    assert_bounded(&pipeline, Tcp, TINY, input).await;
+    let input = |count: usize| {
+        let event = format!(r#"{{"message":"{}"}}"#, "x".repeat(count));
+        let frame = [sized(b"2J\0\0\0\x01", event.len()), event.into()].concat();
+        let zlib = corten::batch::Codec::Deflate.compress(&frame);
+        // The large events belong to windows that are never completed.
+        [sized(b"2W", count), sized(b"2C", zlib.len()), zlib.to_vec()].concat()
+    };
+    assert_bounded(&pipeline, ManyTcp(32), 1_500_000, input).await;
+}
 
-    #[tokio::test]
-    async fn beats() {
-        let pipeline = to_otlp("otelcol.receiver.beats", ENDPOINT, "logs");
-        let input = |count: usize| {
-            let event = json(r#"{"a":[...]}"#, "{}", count);
-            [sized(b"2W\0\0\0\x012J\0\0\0\x01", event.len()), event].concat()
-        };
-        assert_bounded(&pipeline, Tcp, TINY, input).await;
-        let input = |count: usize| {
-            let event = format!(r#"{{"message":"{}"}}"#, "x".repeat(count));
-            let frame = [sized(b"2J\0\0\0\x01", event.len()), event.into()].concat();
-            let zlib = corten::batch::Codec::Deflate.compress(&frame);
-            // The large events belong to windows that are never completed.
-            [sized(b"2W", count), sized(b"2C", zlib.len()), zlib.to_vec()].concat()
-        };
-        assert_bounded(&pipeline, ManyTcp(32), 1_500_000, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn fluenthttp() {
+    let pipeline = to_otlp("otelcol.receiver.fluenthttp", ENDPOINT, "logs");
+    let input = |count: usize| json("[...]", "{}", count);
+    assert_bounded(&pipeline, Http("/tag", JSON), TINY / 4, input).await;
+}
 
-    #[tokio::test]
-    async fn fluenthttp() {
-        let pipeline = to_otlp("otelcol.receiver.fluenthttp", ENDPOINT, "logs");
-        let input = |count: usize| json("[...]", "{}", count);
-        assert_bounded(&pipeline, Http("/tag", JSON), TINY / 4, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn datadog_logs() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "logs");
+    let input = |count: usize| json("[...]", r#"{"message":"x"}"#, count);
+    assert_bounded(&pipeline, Http("/api/v2/logs", JSON), TINY / 4, input).await;
+}
 
-    #[tokio::test]
-    async fn datadog_logs() {
-        let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "logs");
-        let input = |count: usize| json("[...]", r#"{"message":"x"}"#, count);
-        assert_bounded(&pipeline, Http("/api/v2/logs", JSON), TINY / 4, input).await;
-    }
-
-    #[tokio::test]
-    async fn datadog_series() {
-        let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "metrics");
-        let input = |count: usize| {
-            json(
-                r#"{"series":[{"metric":"m","type":"gauge","tags":["a:LONG"],"points":[...]}]}"#,
-                "[1,1]",
-                count,
-            )
-        };
-        assert_bounded(&pipeline, Http("/api/v1/series", JSON), COPIES, input).await;
-    }
-
-    #[tokio::test]
-    async fn datadog_traces() {
-        let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "traces");
-        let input = |count: usize| {
-            let strings = [sized(b"\x92\x91\xdb", long().len()), long().into()].concat();
-            let span = b"\x9c\0\0\0\x01\x01\0\x01\x01\0\x80\x80\0";
-            [strings, sized(b"\x91\xdd", count), span.repeat(count)].concat()
-        };
-        assert_bounded(
-            &pipeline,
-            Http("/v0.5/traces", "application/msgpack"),
-            COPIES,
-            input,
+#[tokio::test]
+#[ignore = "long"]
+async fn datadog_series() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "metrics");
+    let input = |count: usize| {
+        json(
+            r#"{"series":[{"metric":"m","type":"gauge","tags":["a:LONG"],"points":[...]}]}"#,
+            "[1,1]",
+            count,
         )
-        .await;
-    }
+    };
+    assert_bounded(&pipeline, Http("/api/v1/series", JSON), COPIES, input).await;
+}
 
-    #[tokio::test]
-    async fn fluent_forward() {
-        let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
-        let input = |count: usize| {
-            let tag = [sized(b"\x92\xdb", long().len()), long().into()].concat();
-            [tag, sized(b"\xdd", count), b"\x92\x01\x80".repeat(count)].concat()
-        };
-        assert_bounded(&pipeline, Tcp, COPIES, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn datadog_traces() {
+    let pipeline = to_otlp("otelcol.receiver.datadog", ENDPOINT, "traces");
+    let input = |count: usize| {
+        let strings = [sized(b"\x92\x91\xdb", long().len()), long().into()].concat();
+        let span = b"\x9c\0\0\0\x01\x01\0\x01\x01\0\x80\x80\0";
+        [strings, sized(b"\x91\xdd", count), span.repeat(count)].concat()
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/v0.5/traces", "application/msgpack"),
+        COPIES,
+        input,
+    )
+    .await;
+}
 
-    #[tokio::test]
-    async fn influxdb() {
-        let pipeline = to_otlp("otelcol.receiver.influxdb", ENDPOINT, "metrics");
-        let input = |count: usize| json("m,tag=LONG ... 1", "f=1", count);
-        assert_bounded(&pipeline, Http("/write", TEXT), COPIES, input).await;
-        let input = |count: usize| b"m f=1\n".repeat(count);
-        assert_bounded(&pipeline, Http("/write", TEXT), TINY / 2, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn fluent_forward() {
+    let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let tag = [sized(b"\x92\xdb", long().len()), long().into()].concat();
+        [tag, sized(b"\xdd", count), b"\x92\x01\x80".repeat(count)].concat()
+    };
+    assert_bounded(&pipeline, Tcp, COPIES, input).await;
+}
 
-    #[tokio::test]
-    async fn jaeger() {
-        let protocols = format!("protocols {{\nthrift_http {{ {ENDPOINT} }}\n}}");
-        let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
-        let input = |count: usize| {
-            let process = b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0".to_vec();
-            let span = b"\x0a\0\x01trace-id\x0a\0\x03span--id\0";
-            [
-                process,
-                sized(b"\x0f\0\x02\x0c", count),
-                span.repeat(count),
-                vec![0],
-            ]
-            .concat()
-        };
-        assert_bounded(
-            &pipeline,
-            Http("/api/traces", "application/x-thrift"),
-            TINY / 8,
-            input,
+#[tokio::test]
+#[ignore = "long"]
+async fn influxdb() {
+    let pipeline = to_otlp("otelcol.receiver.influxdb", ENDPOINT, "metrics");
+    let input = |count: usize| json("m,tag=LONG ... 1", "f=1", count);
+    assert_bounded(&pipeline, Http("/write", TEXT), COPIES, input).await;
+    let input = |count: usize| b"m f=1\n".repeat(count);
+    assert_bounded(&pipeline, Http("/write", TEXT), TINY / 2, input).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn jaeger() {
+    let protocols = format!("protocols {{\nthrift_http {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    let input = |count: usize| {
+        let process = b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0".to_vec();
+        let span = b"\x0a\0\x01trace-id\x0a\0\x03span--id\0";
+        [
+            process,
+            sized(b"\x0f\0\x02\x0c", count),
+            span.repeat(count),
+            vec![0],
+        ]
+        .concat()
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/api/traces", "application/x-thrift"),
+        TINY / 8,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn faro_as_otlp() {
+    let pipeline = to_otlp("otelcol.receiver.faro", ENDPOINT, "logs");
+    let input = |count: usize| {
+        json(
+            r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
+            "{}",
+            count,
         )
-        .await;
-    }
+    };
+    assert_bounded(&pipeline, Http("/", JSON), COPIES, input).await;
+    let input = |count: usize| json(r#"{"logs":[...]}"#, "{}", count);
+    assert_bounded(&pipeline, Http("/", JSON), TINY, input).await;
+}
 
-    #[tokio::test]
-    async fn faro_as_otlp() {
-        let pipeline = to_otlp("otelcol.receiver.faro", ENDPOINT, "logs");
-        let input = |count: usize| {
-            json(
-                r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
-                "{}",
-                count,
-            )
-        };
-        assert_bounded(&pipeline, Http("/", JSON), COPIES, input).await;
-        let input = |count: usize| json(r#"{"logs":[...]}"#, "{}", count);
-        assert_bounded(&pipeline, Http("/", JSON), TINY, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn splunk_hec() {
+    let pipeline = to_otlp("otelcol.receiver.splunkhec", ENDPOINT, "logs");
+    assert_bounded(
+        &pipeline,
+        Http("/services/collector/raw", TEXT),
+        TINY,
+        short_lines,
+    )
+    .await;
+    let input = |count: usize| json(r#"{"event":[...]}"#, "{}", count);
+    assert_bounded(&pipeline, Http("/services/collector", JSON), TINY, input).await;
+}
 
-    #[tokio::test]
-    async fn splunk_hec() {
-        let pipeline = to_otlp("otelcol.receiver.splunkhec", ENDPOINT, "logs");
-        assert_bounded(
-            &pipeline,
-            Http("/services/collector/raw", TEXT),
-            TINY,
-            short_lines,
+#[tokio::test]
+#[ignore = "long"]
+async fn zipkin() {
+    let pipeline = to_otlp("otelcol.receiver.zipkin", ENDPOINT, "traces");
+    let input = |count: usize| {
+        json(
+            r#"[{"traceId":"0000000000000001","id":"0000000000000001","annotations":[...]}]"#,
+            r#"{"timestamp":1,"value":"x"}"#,
+            count,
         )
-        .await;
-        let input = |count: usize| json(r#"{"event":[...]}"#, "{}", count);
-        assert_bounded(&pipeline, Http("/services/collector", JSON), TINY, input).await;
-    }
+    };
+    assert_bounded(&pipeline, Http("/api/v2/spans", JSON), TINY / 8, input).await;
+}
 
-    #[tokio::test]
-    async fn zipkin() {
-        let pipeline = to_otlp("otelcol.receiver.zipkin", ENDPOINT, "traces");
-        let input = |count: usize| {
-            json(
-                r#"[{"traceId":"0000000000000001","id":"0000000000000001","annotations":[...]}]"#,
-                r#"{"timestamp":1,"value":"x"}"#,
-                count,
-            )
-        };
-        assert_bounded(&pipeline, Http("/api/v2/spans", JSON), TINY / 8, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn tcplog() {
+    let pipeline = to_otlp("otelcol.receiver.tcplog", LISTEN_ADDRESS, "logs");
+    assert_bounded(&pipeline, Tcp, TINY / 8, short_lines).await;
+}
 
-    #[tokio::test]
-    async fn tcplog() {
-        let pipeline = to_otlp("otelcol.receiver.tcplog", LISTEN_ADDRESS, "logs");
-        assert_bounded(&pipeline, Tcp, TINY / 8, short_lines).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn otelcol_syslog() {
+    let tcp = format!("tcp {{ {LISTEN_ADDRESS} }}");
+    let pipeline = to_otlp("otelcol.receiver.syslog", &tcp, "logs");
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
+}
 
-    #[tokio::test]
-    async fn otelcol_syslog() {
-        let tcp = format!("tcp {{ {LISTEN_ADDRESS} }}");
-        let pipeline = to_otlp("otelcol.receiver.syslog", &tcp, "logs");
-        let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
-        assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn loki_syslog() {
+    let listener = r#"listener { address = "127.0.0.1:PORT" }"#;
+    let pipeline = forwarding("loki.source.syslog", listener, LOKI);
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
+}
 
-    #[tokio::test]
-    async fn loki_syslog() {
-        let listener = r#"listener { address = "127.0.0.1:PORT" }"#;
-        let pipeline = forwarding("loki.source.syslog", listener, LOKI);
-        let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
-        assert_bounded(&pipeline, Tcp, TINY / 64, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn gelf() {
+    let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
+    let input = |count: usize| {
+        gzip(&json(
+            r#"{"short_message":"x","_list":[...]}"#,
+            r#"{"":0}"#,
+            count,
+        ))
+    };
+    assert_bounded(&pipeline, Udp, 280_000, input).await;
+}
 
-    #[tokio::test]
-    async fn gelf() {
-        let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
-        let input = |count: usize| {
-            gzip(&json(
-                r#"{"short_message":"x","_list":[...]}"#,
-                r#"{"":0}"#,
-                count,
-            ))
-        };
-        assert_bounded(&pipeline, Udp, 280_000, input).await;
-    }
-
-    #[tokio::test]
-    async fn firehose() {
-        let pipeline = forwarding("loki.source.awsfirehose", HTTP_BLOCK, LOKI);
-        let input = |count: usize| json(r#"{"records":[...]}"#, r#"{"data":""}"#, count);
-        assert_bounded(
-            &pipeline,
-            Http("/awsfirehose/api/v1/push", JSON),
-            TINY / 2,
-            input,
+#[tokio::test]
+#[ignore = "long"]
+async fn firehose() {
+    let pipeline = forwarding("loki.source.awsfirehose", HTTP_BLOCK, LOKI);
+    let input = |count: usize| json(r#"{"records":[...]}"#, r#"{"data":""}"#, count);
+    assert_bounded(
+        &pipeline,
+        Http("/awsfirehose/api/v1/push", JSON),
+        TINY / 2,
+        input,
+    )
+    .await;
+    let input = |count: usize| {
+        let events = gzip(&json(r#"{"logEvents":[...]}"#, "{}", count));
+        json(
+            r#"{"records":[{"data":"..."}]}"#,
+            &STANDARD.encode(events),
+            1,
         )
-        .await;
-        let input = |count: usize| {
-            let events = gzip(&json(r#"{"logEvents":[...]}"#, "{}", count));
-            json(
-                r#"{"records":[{"data":"..."}]}"#,
-                &STANDARD.encode(events),
-                1,
-            )
-        };
-        assert_bounded(
-            &pipeline,
-            Http("/awsfirehose/api/v1/push", JSON),
-            TINY,
-            input,
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/awsfirehose/api/v1/push", JSON),
+        TINY,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn gcplog() {
+    let push = format!("push {{\n{HTTP_BLOCK}\n}}");
+    let pipeline = forwarding("loki.source.gcplog", &push, LOKI);
+    let input = |count: usize| {
+        let pairs: Vec<_> = (0..count).map(|key| format!(r#""{key}":"""#)).collect();
+        let push =
+            r#"{"subscription":"s","message":{"messageId":"1","data":"e30=","attributes":{...}}}"#;
+        json(push, &pairs.join(","), 1)
+    };
+    assert_bounded(&pipeline, Http("/gcp/api/v1/push", JSON), TINY / 4, input).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn heroku() {
+    let pipeline = forwarding("loki.source.heroku", HTTP_BLOCK, LOKI);
+    let input = |count: usize| b"16 <1>1 - h a p - x".repeat(count);
+    assert_bounded(
+        &pipeline,
+        Http("/heroku/api/v1/drain", TEXT),
+        TINY / 8,
+        input,
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn faro() {
+    let pipeline =
+        to_otlp("faro.receiver", "server { listen_port = PORT }", "logs").replace(OTLP, LOKI);
+    let input = |count: usize| {
+        json(
+            r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
+            "{}",
+            count,
         )
-        .await;
-    }
-
-    #[tokio::test]
-    async fn gcplog() {
-        let push = format!("push {{\n{HTTP_BLOCK}\n}}");
-        let pipeline = forwarding("loki.source.gcplog", &push, LOKI);
-        let input = |count: usize| {
-            let pairs: Vec<_> = (0..count).map(|key| format!(r#""{key}":"""#)).collect();
-            let push = r#"{"subscription":"s","message":{"messageId":"1","data":"e30=","attributes":{...}}}"#;
-            json(push, &pairs.join(","), 1)
-        };
-        assert_bounded(&pipeline, Http("/gcp/api/v1/push", JSON), TINY / 4, input).await;
-    }
-
-    #[tokio::test]
-    async fn heroku() {
-        let pipeline = forwarding("loki.source.heroku", HTTP_BLOCK, LOKI);
-        let input = |count: usize| b"16 <1>1 - h a p - x".repeat(count);
-        assert_bounded(
-            &pipeline,
-            Http("/heroku/api/v1/drain", TEXT),
-            TINY / 8,
-            input,
+    };
+    assert_bounded(&pipeline, Http("/collect", JSON), COPIES, input).await;
+    let input = |count: usize| {
+        json(
+            r#"{"exceptions":[{"stacktrace":{"frames":[...]}}]}"#,
+            "{}",
+            count,
         )
-        .await;
-    }
+    };
+    assert_bounded(&pipeline, Http("/collect", JSON), TINY / 4, input).await;
+}
 
-    #[tokio::test]
-    async fn faro() {
-        let pipeline =
-            to_otlp("faro.receiver", "server { listen_port = PORT }", "logs").replace(OTLP, LOKI);
-        let input = |count: usize| {
-            json(
-                r#"{"meta":{"app":{"name":"LONG"}},"logs":[...]}"#,
-                "{}",
-                count,
-            )
-        };
-        assert_bounded(&pipeline, Http("/collect", JSON), COPIES, input).await;
-        let input = |count: usize| {
-            json(
-                r#"{"exceptions":[{"stacktrace":{"frames":[...]}}]}"#,
-                "{}",
-                count,
-            )
-        };
-        assert_bounded(&pipeline, Http("/collect", JSON), TINY / 4, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn remote_write_2() {
+    let messages =
+        r#"accepted_remote_write_protobuf_messages = ["io.prometheus.write.v2.Request"]"#;
+    let kind = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+    let pipeline = forwarding(
+        "prometheus.receive_http",
+        &format!("{HTTP_BLOCK}\n{messages}"),
+        PROMETHEUS,
+    );
+    let input = |count: usize| {
+        let symbols = ["", "__name__", &long()].map(|symbol| field(4, symbol));
+        let series = field(5, [field(1, [1, 2]), field(2, "")].concat());
+        snappy(&[symbols.concat(), series.repeat(count)].concat())
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/api/v1/metrics/write", kind),
+        COPIES,
+        input,
+    )
+    .await;
+}
 
-    #[tokio::test]
-    async fn remote_write_2() {
-        let messages =
-            r#"accepted_remote_write_protobuf_messages = ["io.prometheus.write.v2.Request"]"#;
-        let kind = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
-        let pipeline = forwarding(
-            "prometheus.receive_http",
-            &format!("{HTTP_BLOCK}\n{messages}"),
-            PROMETHEUS,
-        );
-        let input = |count: usize| {
-            let symbols = ["", "__name__", &long()].map(|symbol| field(4, symbol));
-            let series = field(5, [field(1, [1, 2]), field(2, "")].concat());
-            snappy(&[symbols.concat(), series.repeat(count)].concat())
-        };
-        assert_bounded(
-            &pipeline,
-            Http("/api/v1/metrics/write", kind),
-            COPIES,
-            input,
+#[tokio::test]
+#[ignore = "long"]
+async fn pyroscope() {
+    let pipeline = forwarding("pyroscope.receive_http", HTTP_BLOCK, PYROSCOPE);
+    let input = |count: usize| {
+        let profile = gzip(&[field(1, ""), field(6, ""), field(6, long())].concat()).repeat(count);
+        field(
+            1,
+            [pair(1, "__name__", "cpu"), field(2, field(1, profile))].concat(),
         )
-        .await;
-    }
+    };
+    assert_bounded(
+        &pipeline,
+        Http("/push.v1.PusherService/Push", "application/proto"),
+        COPIES,
+        input,
+    )
+    .await;
+}
 
-    #[tokio::test]
-    async fn pyroscope() {
-        let pipeline = forwarding("pyroscope.receive_http", HTTP_BLOCK, PYROSCOPE);
-        let input = |count: usize| {
-            let profile =
-                gzip(&[field(1, ""), field(6, ""), field(6, long())].concat()).repeat(count);
-            field(
-                1,
-                [pair(1, "__name__", "cpu"), field(2, field(1, profile))].concat(),
-            )
-        };
-        assert_bounded(
-            &pipeline,
-            Http("/push.v1.PusherService/Push", "application/proto"),
-            COPIES,
-            input,
-        )
-        .await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn jaeger_grpc() {
+    let protocols = format!("protocols {{\ngrpc {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    let post = Grpc("jaeger.api_v2.CollectorService/PostSpans");
+    let input = |count: usize| {
+        let span = [
+            field(1, [1; 16]),
+            field(2, [1; 8]),
+            field(9, "").repeat(count),
+        ];
+        gzip(&field(
+            1,
+            [field(1, span.concat()), field(2, field(1, long()))].concat(),
+        ))
+    };
+    assert_bounded(&pipeline, post, TINY / 4, input).await;
+    assert_bounded(&pipeline, post, COPIES, |count| input(1).repeat(count)).await;
+}
 
-    #[tokio::test]
-    async fn jaeger_grpc() {
-        let protocols = format!("protocols {{\ngrpc {{ {ENDPOINT} }}\n}}");
-        let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
-        let post = Grpc("jaeger.api_v2.CollectorService/PostSpans");
-        let input = |count: usize| {
-            let span = [
-                field(1, [1; 16]),
-                field(2, [1; 8]),
-                field(9, "").repeat(count),
-            ];
-            gzip(&field(
-                1,
-                [field(1, span.concat()), field(2, field(1, long()))].concat(),
-            ))
-        };
-        assert_bounded(&pipeline, post, TINY / 4, input).await;
-        assert_bounded(&pipeline, post, COPIES, |count| input(1).repeat(count)).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn jaeger_udp() {
+    let protocols = format!("protocols {{\nthrift_binary {{ {ENDPOINT} }}\n}}");
+    let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
+    // One span with empty logs, which take one byte each.
+    let input = |count: usize| {
+        [
+            &b"\x80\x01\0\x04\0\0\0\x09emitBatch\0\0\0\0\x0c\0\x01"[..],
+            b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0\x0f\0\x02\x0c\0\0\0\x01",
+            b"\x0a\0\x01trace-id\x0a\0\x03span--id",
+            &sized(b"\x0f\0\x0b\x0c", count),
+            &vec![0; count + 3],
+        ]
+        .concat()
+    };
+    assert_bounded(&pipeline, Udp, 60_000, input).await;
+}
 
-    #[tokio::test]
-    async fn jaeger_udp() {
-        let protocols = format!("protocols {{\nthrift_binary {{ {ENDPOINT} }}\n}}");
-        let pipeline = to_otlp("otelcol.receiver.jaeger", &protocols, "traces");
-        // One span with empty logs, which take one byte each.
-        let input = |count: usize| {
-            [
-                &b"\x80\x01\0\x04\0\0\0\x09emitBatch\0\0\0\0\x0c\0\x01"[..],
-                b"\x0c\0\x01\x0b\0\x01\0\0\0\x01s\0\x0f\0\x02\x0c\0\0\0\x01",
-                b"\x0a\0\x01trace-id\x0a\0\x03span--id",
-                &sized(b"\x0f\0\x0b\x0c", count),
-                &vec![0; count + 3],
-            ]
-            .concat()
-        };
-        assert_bounded(&pipeline, Udp, 60_000, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn statsd_udp() {
+    let arguments = format!("{ENDPOINT}\naggregation_interval = \"200ms\"");
+    let pipeline = to_otlp("otelcol.receiver.statsd", &arguments, "metrics");
+    let input = |count: usize| {
+        (0..count)
+            .flat_map(|name| format!("m{name}:1|c\n").into_bytes())
+            .collect()
+    };
+    assert_bounded(&pipeline, Udp, 5000, input).await;
+}
 
-    #[tokio::test]
-    async fn statsd_udp() {
-        let arguments = format!("{ENDPOINT}\naggregation_interval = \"200ms\"");
-        let pipeline = to_otlp("otelcol.receiver.statsd", &arguments, "metrics");
-        let input = |count: usize| {
-            (0..count)
-                .flat_map(|name| format!("m{name}:1|c\n").into_bytes())
-                .collect()
-        };
-        assert_bounded(&pipeline, Udp, 5000, input).await;
+#[tokio::test]
+#[ignore = "long"]
+async fn syslog_udp() {
+    let udp = format!("udp {{ {LISTEN_ADDRESS} }}");
+    let listener = "listener {\naddress = \"127.0.0.1:PORT\"\nprotocol = \"udp\"\n}";
+    let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
+    for pipeline in [
+        to_otlp("otelcol.receiver.syslog", &udp, "logs"),
+        forwarding("loki.source.syslog", listener, LOKI),
+    ] {
+        assert_bounded(&pipeline, Udp, 3000, input).await;
     }
+}
 
-    #[tokio::test]
-    async fn syslog_udp() {
-        let udp = format!("udp {{ {LISTEN_ADDRESS} }}");
-        let listener = "listener {\naddress = \"127.0.0.1:PORT\"\nprotocol = \"udp\"\n}";
-        let input = |count: usize| b"<1>1 - - - - - - x\n".repeat(count);
-        for pipeline in [
-            to_otlp("otelcol.receiver.syslog", &udp, "logs"),
-            forwarding("loki.source.syslog", listener, LOKI),
-        ] {
-            assert_bounded(&pipeline, Udp, 3000, input).await;
-        }
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn many_connections_with_incomplete_messages() {
+    let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
+    let input = |count: usize| {
+        let complete = b"\x93\xa1t\x01\x80".to_vec();
+        [complete, sized(b"\x93\xdb", count), vec![b't'; count]].concat()
+    };
+    assert_bounded(&pipeline, ManyTcp(64), 1_000_000, input).await;
+}
 
-    #[tokio::test]
-    async fn many_connections_with_incomplete_messages() {
-        let pipeline = to_otlp("otelcol.receiver.fluentforward", ENDPOINT, "logs");
-        let input = |count: usize| {
-            let complete = b"\x93\xa1t\x01\x80".to_vec();
-            [complete, sized(b"\x93\xdb", count), vec![b't'; count]].concat()
-        };
-        assert_bounded(&pipeline, ManyTcp(64), 1_000_000, input).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn kafka() {
+    let check = async |pipeline: String| {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("test", 1, 1).unwrap();
+        let brokers = cluster.bootstrap_servers();
+        let producer: FutureProducer = ClientConfig::new()
+            .set("bootstrap.servers", &brokers)
+            .create()
+            .unwrap();
+        let pipeline = pipeline.replace("BROKERS", &brokers);
+        let input = |count: usize| empty_records(1).repeat(count);
+        assert_bounded(&pipeline, Kafka(&producer), COPIES, input).await;
+    };
+    let otelcol = r#"brokers = ["BROKERS"]
+        protocol_version = "2.1.0"
+        initial_offset = "earliest"
+        logs { topics = ["test"] }
+        header_extraction {
+            extract_headers = true
+            headers = ["long"]
+        }"#;
+    let loki = "brokers = [\"BROKERS\"]\ntopics = [\"test\"]\nlabels = { job = \"test\" }";
+    tokio::join!(
+        check(to_otlp("otelcol.receiver.kafka", otelcol, "logs")),
+        check(forwarding("loki.source.kafka", loki, LOKI))
+    );
+}
 
-    #[tokio::test]
-    async fn kafka() {
-        let check = async |pipeline: String| {
-            let cluster = MockCluster::new(1).unwrap();
-            cluster.create_topic("test", 1, 1).unwrap();
-            let brokers = cluster.bootstrap_servers();
-            let producer: FutureProducer = ClientConfig::new()
-                .set("bootstrap.servers", &brokers)
-                .create()
-                .unwrap();
-            let pipeline = pipeline.replace("BROKERS", &brokers);
-            let input = |count: usize| empty_records(1).repeat(count);
-            assert_bounded(&pipeline, Kafka(&producer), COPIES, input).await;
-        };
-        let otelcol = r#"brokers = ["BROKERS"]
-            protocol_version = "2.1.0"
-            initial_offset = "earliest"
-            logs { topics = ["test"] }
-            header_extraction {
-                extract_headers = true
-                headers = ["long"]
-            }"#;
-        let loki = "brokers = [\"BROKERS\"]\ntopics = [\"test\"]\nlabels = { job = \"test\" }";
-        tokio::join!(
-            check(to_otlp("otelcol.receiver.kafka", otelcol, "logs")),
-            check(forwarding("loki.source.kafka", loki, LOKI))
-        );
-    }
-
-    #[tokio::test]
-    async fn files() {
-        for pipeline in [
-            to_otlp(
-                "otelcol.receiver.filelog",
-                "include = [\"FILE\"]\nstart_at = \"beginning\"",
-                "logs",
-            ),
-            forwarding(
-                "loki.source.file",
-                r#"targets = [{ __path__ = "FILE" }]"#,
-                LOKI,
-            ),
-        ] {
-            let file = tempfile::NamedTempFile::new().unwrap();
-            let pipeline = pipeline.replace("FILE", file.path().to_str().unwrap());
-            assert_bounded(&pipeline, File(file.path()), TINY / 16, short_lines).await;
-        }
+#[tokio::test]
+#[ignore = "long"]
+async fn files() {
+    for pipeline in [
+        to_otlp(
+            "otelcol.receiver.filelog",
+            "include = [\"FILE\"]\nstart_at = \"beginning\"",
+            "logs",
+        ),
+        forwarding(
+            "loki.source.file",
+            r#"targets = [{ __path__ = "FILE" }]"#,
+            LOKI,
+        ),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pipeline = pipeline.replace("FILE", file.path().to_str().unwrap());
+        assert_bounded(&pipeline, File(file.path()), TINY / 16, short_lines).await;
     }
 }

@@ -207,117 +207,117 @@ async fn loki_metrics_stage() {
     assert_requests_bounded(&pipeline, LOKI_PUSH, input).await;
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[tokio::test]
-    async fn temporality_processors() {
-        for (name, temporality) in [
-            ("otelcol.processor.deltatocumulative", 1),
-            ("otelcol.processor.cumulativetodelta", 2),
-            ("otelcol.processor.metric_start_time", 2),
-        ] {
-            let pipeline = through("metrics", name, "", "metrics");
-            assert_requests_bounded(&pipeline, METRICS, |id| wide_histogram(temporality, id)).await;
-        }
+#[tokio::test]
+#[ignore = "long"]
+async fn temporality_processors() {
+    for (name, temporality) in [
+        ("otelcol.processor.deltatocumulative", 1),
+        ("otelcol.processor.cumulativetodelta", 2),
+        ("otelcol.processor.metric_start_time", 2),
+    ] {
+        let pipeline = through("metrics", name, "", "metrics");
+        assert_requests_bounded(&pipeline, METRICS, |id| wide_histogram(temporality, id)).await;
     }
+}
 
-    #[tokio::test]
-    async fn span_connectors() {
-        for (name, arguments) in [
-            (
-                "otelcol.connector.spanmetrics",
-                "histogram {\nexplicit { }\n}",
-            ),
-            ("otelcol.connector.servicegraph", "store { ttl = \"1h\" }"),
-            (
-                "otelcol.connector.host_info",
-                "host_identifiers = [\"service.name\"]",
-            ),
-        ] {
-            let input = |id: u64| {
-                let mut span = [field(1, [1; 16]), field(2, (id + 1).to_be_bytes())].concat();
-                protos::write::varint(&mut span, 6, 3);
-                otlp(&long_name(id), field(2, span))
-            };
-            assert_requests_bounded(
-                &through("traces", name, arguments, "metrics"),
-                TRACES,
-                input,
-            )
-            .await;
-        }
-    }
-
-    #[tokio::test]
-    async fn incomplete_gelf_messages() {
-        let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
-        let directory = tempfile::tempdir().unwrap();
-        let address = free_address();
-        let pipeline = pipeline.replace("PORT", &address.port().to_string());
-        let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let first_of_128 = |id: u64| [&[0x1e, 0x0f][..], &id.to_be_bytes(), &[0, 128]].concat();
-        // The empty chunk lists of 256 messages take 1 MiB.
-        let mut round = 0;
-        while round < 2 * budget_mib()
-            || !gateway
-                .get("/metrics")
-                .await
-                .unwrap()
-                .1
-                .contains("reason=\"incomplete\"")
-        {
-            for id in 256 * round..256 * (round + 1) {
-                socket.send_to(&first_of_128(id), address).await.unwrap();
-            }
-            until_packets_are_read(&address.to_string()).await;
-            assert!(peak_mib(&gateway) <= 2 * budget_mib());
-            assert!(round < 200 * budget_mib(), "{}", gateway.log());
-            round += 1;
-        }
-    }
-
-    #[tokio::test]
-    async fn statsd() {
-        let pipeline = "prometheus.exporter.statsd \"test\" {\nlisten_udp = \"127.0.0.1:PORT\"\nlisten_tcp = \"\"\n}\n";
-        let lines = |id: u64| {
-            (0..1000)
-                .flat_map(|line| format!("m{id}_{line}:1|c|#a:b\n").into_bytes())
-                .collect::<Vec<_>>()
+#[tokio::test]
+#[ignore = "long"]
+async fn span_connectors() {
+    for (name, arguments) in [
+        (
+            "otelcol.connector.spanmetrics",
+            "histogram {\nexplicit { }\n}",
+        ),
+        ("otelcol.connector.servicegraph", "store { ttl = \"1h\" }"),
+        (
+            "otelcol.connector.host_info",
+            "host_identifiers = [\"service.name\"]",
+        ),
+    ] {
+        let input = |id: u64| {
+            let mut span = [field(1, [1; 16]), field(2, (id + 1).to_be_bytes())].concat();
+            protos::write::varint(&mut span, 6, 3);
+            otlp(&long_name(id), field(2, span))
         };
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        assert_state_bounded(pipeline, async |_, address, round| {
-            socket.send_to(&lines(round), address).await.unwrap();
-            until_packets_are_read(address).await;
-        })
+        assert_requests_bounded(
+            &through("traces", name, arguments, "metrics"),
+            TRACES,
+            input,
+        )
         .await;
     }
+}
 
-    #[tokio::test]
-    async fn decoded_filelog_records() {
-        let directory = tempfile::tempdir().unwrap();
-        let files = tempfile::tempdir().unwrap();
-        // Each file has 32 KB, and takes more than 1 MiB when it is decoded.
-        let line = [json(r#"{"a":[...]}"#, "0", 1000), b"\n".to_vec()].concat();
-        for id in 0..16 {
-            std::fs::write(files.path().join(id.to_string()), line.repeat(16)).unwrap();
-        }
-        let arguments = format!(
-            "include = [\"{}/*\"]\nstart_at = \"beginning\"\noperators = [{{ type = \"json_parser\" }}]",
-            files.path().display()
-        );
-        let pipeline = to_otlp("otelcol.receiver.filelog", &arguments, "logs");
-        let flags = ["--memory.state-budget=512KiB"];
-        let gateway = start_with_flags(directory.path(), &pipeline, &[], &flags).await;
-        let is_complete = |line: &str| line.contains("\"delivered\"") && line.ends_with("} 256");
-        let page = async || gateway.get("/metrics").await.unwrap().1;
-        assert!(wait_until(async || page().await.lines().any(is_complete)).await);
-        assert!(has_refused_state(&gateway).await);
-        gateway
-            .until("/metrics", "\ncorten_memory_state_bytes 0")
+#[tokio::test]
+#[ignore = "long"]
+async fn incomplete_gelf_messages() {
+    let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let pipeline = pipeline.replace("PORT", &address.port().to_string());
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let first_of_128 = |id: u64| [&[0x1e, 0x0f][..], &id.to_be_bytes(), &[0, 128]].concat();
+    // The empty chunk lists of 256 messages take 1 MiB.
+    let mut round = 0;
+    while round < 2 * budget_mib()
+        || !gateway
+            .get("/metrics")
             .await
-            .unwrap();
+            .unwrap()
+            .1
+            .contains("reason=\"incomplete\"")
+    {
+        for id in 256 * round..256 * (round + 1) {
+            socket.send_to(&first_of_128(id), address).await.unwrap();
+        }
+        until_packets_are_read(&address.to_string()).await;
+        assert!(peak_mib(&gateway) <= 2 * budget_mib());
+        assert!(round < 200 * budget_mib(), "{}", gateway.log());
+        round += 1;
     }
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn statsd() {
+    let pipeline = "prometheus.exporter.statsd \"test\" {\nlisten_udp = \"127.0.0.1:PORT\"\nlisten_tcp = \"\"\n}\n";
+    let lines = |id: u64| {
+        (0..1000)
+            .flat_map(|line| format!("m{id}_{line}:1|c|#a:b\n").into_bytes())
+            .collect::<Vec<_>>()
+    };
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    assert_state_bounded(pipeline, async |_, address, round| {
+        socket.send_to(&lines(round), address).await.unwrap();
+        until_packets_are_read(address).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn decoded_filelog_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = tempfile::tempdir().unwrap();
+    // Each file has 32 KB, and takes more than 1 MiB when it is decoded.
+    let line = [json(r#"{"a":[...]}"#, "0", 1000), b"\n".to_vec()].concat();
+    for id in 0..16 {
+        std::fs::write(files.path().join(id.to_string()), line.repeat(16)).unwrap();
+    }
+    let arguments = format!(
+        "include = [\"{}/*\"]\nstart_at = \"beginning\"\noperators = [{{ type = \"json_parser\" }}]",
+        files.path().display()
+    );
+    let pipeline = to_otlp("otelcol.receiver.filelog", &arguments, "logs");
+    let flags = ["--memory.state-budget=512KiB"];
+    let gateway = start_with_flags(directory.path(), &pipeline, &[], &flags).await;
+    let is_complete = |line: &str| line.contains("\"delivered\"") && line.ends_with("} 256");
+    let page = async || gateway.get("/metrics").await.unwrap().1;
+    assert!(wait_until(async || page().await.lines().any(is_complete)).await);
+    assert!(has_refused_state(&gateway).await);
+    gateway
+        .until("/metrics", "\ncorten_memory_state_bytes 0")
+        .await
+        .unwrap();
 }

@@ -408,17 +408,14 @@ async fn kill_during_first_start_is_not_corruption() {
     assert_eq!(drain(&a).await, [0, 1]);
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
+#[tokio::test]
+#[ignore = "long"]
+async fn log_file_truncated_in_any_record_keeps_records_before_the_cut() {
+    check_truncated_log_files(101).await;
+}
 
-    #[tokio::test]
-    async fn log_file_truncated_in_any_record_keeps_records_before_the_cut() {
-        check_truncated_log_files(101).await;
-    }
-
-    #[tokio::test]
-    async fn checkpoint_torn_at_any_byte_loses_nothing() {
-        check_torn_checkpoints(1).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn checkpoint_torn_at_any_byte_loses_nothing() {
+    check_torn_checkpoints(1).await;
 }

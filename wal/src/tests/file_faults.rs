@@ -274,12 +274,8 @@ async fn bit_flip_in_any_file_is_never_delivered() {
     assert!(lost > 0, "no bit was in a record");
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[tokio::test]
-    async fn wal_survives_every_corruption_of_every_file() {
-        check_corrupted_files(1).await;
-    }
+#[tokio::test]
+#[ignore = "long"]
+async fn wal_survives_every_corruption_of_every_file() {
+    check_corrupted_files(1).await;
 }

@@ -351,6 +351,7 @@ fn cases() -> u32 {
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "long"]
     fn any_history_matches_the_model(steps in prop::collection::vec(step(), 1..60)) {
         let mut history = ModelHistory::new();
         for step in steps {

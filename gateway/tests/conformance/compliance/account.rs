@@ -56,6 +56,7 @@ impl Consumer for MockSink {
 }
 
 #[test]
+#[ignore = "long"]
 fn ledger_accounts_for_all_items_not_forwarded() {
     sandbox::run(async |directory| {
         let mut taken = 0;

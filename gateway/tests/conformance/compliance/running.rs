@@ -44,6 +44,7 @@ async fn start_example(node: &TestNode, example: &ReferenceExample) -> Result<bo
 }
 
 #[test]
+#[ignore = "long"]
 fn each_component_reports_health_and_own_metrics() {
     sandbox::run(async |directory| {
         let mut labels_by_name = BTreeMap::new();
@@ -76,6 +77,7 @@ fn each_component_reports_health_and_own_metrics() {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_source_publishes_a_state() {
     sandbox::run(async |directory| {
         let mut sources = 0;
@@ -158,6 +160,7 @@ fn check_metrics(
 }
 
 #[test]
+#[ignore = "long"]
 fn reload_replaces_only_changed_components_without_leaks() {
     sandbox::run(async |directory| check_every_nth_example(directory, 6, check_reload).await);
 }
@@ -265,6 +268,7 @@ async fn load_replacement(node: &TestNode, example: &ReferenceExample) -> Option
 }
 
 #[test]
+#[ignore = "long"]
 fn running_components_expose_no_secrets() {
     sandbox::run(async |directory| {
         let mut tried = 0;
@@ -302,12 +306,8 @@ fn running_components_expose_no_secrets() {
     });
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[test]
-    fn every_component_reloads_without_leaks() {
-        sandbox::run(async |directory| check_each_example(directory, check_reload).await);
-    }
+#[test]
+#[ignore = "long"]
+fn every_component_reloads_without_leaks() {
+    sandbox::run(async |directory| check_each_example(directory, check_reload).await);
 }

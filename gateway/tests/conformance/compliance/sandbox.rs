@@ -59,7 +59,7 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     fs::write(directory.join("kubeconfig"), KUBECONFIG).unwrap();
     let output = unshare()
         .arg(env::current_exe().unwrap())
-        .args(["--exact", &name, "--nocapture"])
+        .args(["--exact", &name, "--include-ignored", "--nocapture"])
         .current_dir(directory)
         .env_clear()
         .envs(env::var_os("PATH").map(|path| ("PATH", path)))

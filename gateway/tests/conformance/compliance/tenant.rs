@@ -32,6 +32,7 @@ impl Consumer for SenderRecorder {
 }
 
 #[test]
+#[ignore = "long"]
 fn forwarded_data_keeps_its_tenant_and_login() {
     sandbox::run(async |directory| {
         let context = BatchContext {

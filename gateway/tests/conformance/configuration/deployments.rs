@@ -233,6 +233,7 @@ async fn gateway_tier_delivers_all_signals() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn hybrid_delivers_all_signals() {
     let site = Site::start().await;
     let gateway = site.run_gateway().await;

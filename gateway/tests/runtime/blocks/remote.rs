@@ -410,6 +410,7 @@ async fn corrupt_cache_does_not_prevent_startup() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn polling_detects_changed_and_unchanged_configuration() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
     let text = remotecfg_block(&server.url, "first", "secret")

@@ -86,6 +86,7 @@ impl LogWriters<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn container_logs_are_sharded_and_resume_after_handoff() {
     let api = MockApiServer::start().await;
     (0..PODS).for_each(|pod| api.begin(&pod_path(pod)));
@@ -132,40 +133,36 @@ async fn container_logs_are_sharded_and_resume_after_handoff() {
     assert!(writers.repeated() > 0, "expected duplicates after a kill");
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn crash_of_a_lagging_node_leaves_no_gap() {
+    let api = MockApiServer::start().await;
+    (0..PODS).for_each(|pod| api.begin(&pod_path(pod)));
+    let (loki, address) = Loki::start().await;
+    let cluster = TestCluster::new(2, &configuration(&api, &address));
+    let mut nodes = cluster.start(&[]).await;
+    until_active(&nodes).await;
+    until("each container has one reader", async || {
+        (0..PODS).all(|pod| api.readers(&pod_path(pod)) == 1)
+    })
+    .await;
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn crash_of_a_lagging_node_leaves_no_gap() {
-        let api = MockApiServer::start().await;
-        (0..PODS).for_each(|pod| api.begin(&pod_path(pod)));
-        let (loki, address) = Loki::start().await;
-        let cluster = TestCluster::new(2, &configuration(&api, &address));
-        let mut nodes = cluster.start(&[]).await;
-        until_active(&nodes).await;
-        until("each container has one reader", async || {
-            (0..PODS).all(|pod| api.readers(&pod_path(pod)) == 1)
-        })
-        .await;
+    let write_old_lines = |hours, line| {
+        let time = Timestamp::now() - SignedDuration::from_hours(hours);
+        (0..PODS).for_each(|pod| api.write(&pod_path(pod), time, line));
+    };
+    write_old_lines(2, "read");
+    loki.until_lines(PODS).await;
+    nodes[1].process.kill().await.unwrap();
+    write_old_lines(1, "unread");
 
-        let write_old_lines = |hours, line| {
-            let time = Timestamp::now() - SignedDuration::from_hours(hours);
-            (0..PODS).for_each(|pod| api.write(&pod_path(pod), time, line));
-        };
-        write_old_lines(2, "read");
-        loki.until_lines(PODS).await;
-        nodes[1].process.kill().await.unwrap();
-        write_old_lines(1, "unread");
-
-        until("every container's unread line has arrived", async || {
-            let streams = loki.names().into_iter();
-            let entries = streams.flat_map(|(tenant, labels)| loki.stream(&tenant, &labels));
-            entries
-                .filter(|(_, line, _)| line.contains("unread"))
-                .count()
-                == PODS
-        })
-        .await;
-    }
+    until("every container's unread line has arrived", async || {
+        let streams = loki.names().into_iter();
+        let entries = streams.flat_map(|(tenant, labels)| loki.stream(&tenant, &labels));
+        entries
+            .filter(|(_, line, _)| line.contains("unread"))
+            .count()
+            == PODS
+    })
+    .await;
 }

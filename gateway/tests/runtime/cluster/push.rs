@@ -204,6 +204,7 @@ async fn start_nodes(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     let (backend, address) = OrderedBackend::start().await;
     let ports = ports::free(2 * NODES).unwrap();
@@ -321,63 +322,59 @@ async fn stopping_node_hands_off_its_backlog_unless_a_timeout_is_zero() {
     );
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
-        let (backend, address) = OrderedBackend::start().await;
-        let ports = ports::free(2 * NODES).unwrap();
-        let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
-        let cluster = TestCluster::new(NODES, CONFIGURATION);
-        let mut nodes = start_nodes(
-            &cluster,
-            &ports,
-            address,
-            &["--storage.drain-timeout=0s", SHORT_ORDER_TIMEOUT],
-        )
-        .await;
-        let start = jiff::Timestamp::now().as_millisecond() - 600_000;
-        let send_round = async |round: i64| {
-            until("the round is accepted", async || {
-                send(ports[0], start + 15_000 * round).await == [204; 2]
-            })
-            .await;
-        };
-        let decommission = ["cluster", "decommission"];
-
-        send_round(0).await;
-        command(&nodes[2], &decommission).await.unwrap();
-        assert_eq!(nodes[2].metric("corten_queue_items").await, 0.0);
-        assert!(nodes[2].process.terminate(TIMEOUT).await.unwrap().success());
-        until_active(&nodes[..2]).await;
-        send_round(1).await;
-
-        nodes[1].process.kill().await.unwrap();
-        until_active(&nodes[..1]).await;
-        send_round(2).await;
-        let from = format!("--from={}", cluster.storage(1).display());
-        command(&nodes[0], &["wal", "adopt", &from]).await.unwrap();
-
-        let error = command(&nodes[0], &decommission).await.unwrap_err();
-        assert!(error.contains("no other cluster member"), "{error}");
-        send_round(3).await;
-        // A request that was built before the adoption must fail before the backend recovers.
-        let requests = || {
-            let stored = backend.0.lock();
-            (stored.metric_requests, stored.log_requests)
-        };
-        let (metrics_before, logs_before) = requests();
-        until("the queues have retried", async || {
-            let (metrics, logs) = requests();
-            metrics >= metrics_before + 5 && logs >= logs_before + 5
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn backlogs_of_removed_nodes_are_delivered_before_newer_data() {
+    let (backend, address) = OrderedBackend::start().await;
+    let ports = ports::free(2 * NODES).unwrap();
+    let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
+    let cluster = TestCluster::new(NODES, CONFIGURATION);
+    let mut nodes = start_nodes(
+        &cluster,
+        &ports,
+        address,
+        &["--storage.drain-timeout=0s", SHORT_ORDER_TIMEOUT],
+    )
+    .await;
+    let start = jiff::Timestamp::now().as_millisecond() - 600_000;
+    let send_round = async |round: i64| {
+        until("the round is accepted", async || {
+            send(ports[0], start + 15_000 * round).await == [204; 2]
         })
         .await;
-        backend.0.lock().is_up = true;
-        until("the backend has stored every item", async || {
-            backend.items() == 2 * SERIES * 4
-        })
-        .await;
-    }
+    };
+    let decommission = ["cluster", "decommission"];
+
+    send_round(0).await;
+    command(&nodes[2], &decommission).await.unwrap();
+    assert_eq!(nodes[2].metric("corten_queue_items").await, 0.0);
+    assert!(nodes[2].process.terminate(TIMEOUT).await.unwrap().success());
+    until_active(&nodes[..2]).await;
+    send_round(1).await;
+
+    nodes[1].process.kill().await.unwrap();
+    until_active(&nodes[..1]).await;
+    send_round(2).await;
+    let from = format!("--from={}", cluster.storage(1).display());
+    command(&nodes[0], &["wal", "adopt", &from]).await.unwrap();
+
+    let error = command(&nodes[0], &decommission).await.unwrap_err();
+    assert!(error.contains("no other cluster member"), "{error}");
+    send_round(3).await;
+    // A request that was built before the adoption must fail before the backend recovers.
+    let requests = || {
+        let stored = backend.0.lock();
+        (stored.metric_requests, stored.log_requests)
+    };
+    let (metrics_before, logs_before) = requests();
+    until("the queues have retried", async || {
+        let (metrics, logs) = requests();
+        metrics >= metrics_before + 5 && logs >= logs_before + 5
+    })
+    .await;
+    backend.0.lock().is_up = true;
+    until("the backend has stored every item", async || {
+        backend.items() == 2 * SERIES * 4
+    })
+    .await;
 }

@@ -345,169 +345,166 @@ async fn counts_carry_the_name_of_their_node() {
     .await;
 }
 
-/// Long tests, which `make long-tests` runs.
-mod nightly {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn series_that_ends_during_a_handoff_is_marked_stale_once() {
-        let targets = MockTargets::start(TARGETS).await;
-        // Long enough that most series disappear before their old owner scrapes again.
-        let cluster = TestCluster::new(2, &scraped_every("5s", &targets));
-        let mut nodes = cluster.start(&[]).await;
-        until_sharded(&nodes).await;
-        until("each target has been scraped", async || {
-            let lines = lines_of(&nodes, "passing", "");
-            lines.iter().all(|lines| *lines > 0)
-        })
-        .await;
-        let moving = nodes[1].targets().await;
-        assert!(moving > 0.0);
-        targets.end_passing();
-        nodes[1].process.terminate(TIMEOUT).await.unwrap();
-        until("each series is marked stale", async || {
-            let ends = lines_of(&nodes, "passing", " NaN ");
-            ends.iter().all(|ends| *ends > 0)
-        })
-        .await;
-        // A second marker would be written by the next scrape.
-        after_scrapes(&targets, 2).await;
-        let output: Vec<String> = nodes.iter().map(TestNode::output).collect();
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn series_that_ends_during_a_handoff_is_marked_stale_once() {
+    let targets = MockTargets::start(TARGETS).await;
+    // Long enough that most series disappear before their old owner scrapes again.
+    let cluster = TestCluster::new(2, &scraped_every("5s", &targets));
+    let mut nodes = cluster.start(&[]).await;
+    until_sharded(&nodes).await;
+    until("each target has been scraped", async || {
+        let lines = lines_of(&nodes, "passing", "");
+        lines.iter().all(|lines| *lines > 0)
+    })
+    .await;
+    let moving = nodes[1].targets().await;
+    assert!(moving > 0.0);
+    targets.end_passing();
+    nodes[1].process.terminate(TIMEOUT).await.unwrap();
+    until("each series is marked stale", async || {
         let ends = lines_of(&nodes, "passing", " NaN ");
-        assert_eq!(ends, [1; TARGETS], "{}", output.join("\n---\n"));
-        assert_eq!(lines_of(&nodes, "answered_total", " NaN "), [0; TARGETS]);
+        ends.iter().all(|ends| *ends > 0)
+    })
+    .await;
+    // A second marker would be written by the next scrape.
+    after_scrapes(&targets, 2).await;
+    let output: Vec<String> = nodes.iter().map(TestNode::output).collect();
+    let ends = lines_of(&nodes, "passing", " NaN ");
+    assert_eq!(ends, [1; TARGETS], "{}", output.join("\n---\n"));
+    assert_eq!(lines_of(&nodes, "answered_total", " NaN "), [0; TARGETS]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn new_owner_catches_up_only_on_missed_scrapes() {
+    let targets = MockTargets::start(TARGETS).await;
+    let mut cluster = TestCluster::new(3, &scraped_every("15s", &targets));
+    // The allowed gap depends on the time that failure detection takes.
+    cluster.timeout_scale = 1;
+    let mut nodes = cluster.start(&[]).await;
+    until_active(&nodes).await;
+    until_sharded(&nodes).await;
+    after_scrapes(&targets, 1).await;
+
+    // A repeated scrape makes three within one interval. A slow handoff can cause a few.
+    targets.forget_older_scrapes();
+    nodes[2].process.terminate(TIMEOUT).await.unwrap();
+    after_scrapes(&targets, 2).await;
+    let spans = targets.spans_of_scrapes(3);
+    let repeated = spans.iter().filter(|span| span.as_secs() < 16).count();
+    assert!(repeated <= 2, "{spans:?}");
+
+    // A skipped scrape leaves a gap of two intervals.
+    nodes[1].process.kill().await.unwrap();
+    after_scrapes(&targets, 1).await;
+    let gaps = targets.spans_of_scrapes(2);
+    assert!(gaps.iter().all(|gap| gap.as_secs() < 29), "{gaps:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn partitions_keep_scraping_and_converge() {
+    let targets = MockTargets::start(TARGETS).await;
+    let mut cluster = TestCluster::new(3, &configuration(&targets));
+    let net = cluster.with_net().await;
+    let nodes = cluster.start(&[]).await;
+    until_sharded(&nodes).await;
+
+    // Each side scrapes all targets, and the smaller one reports that it has no quorum.
+    net.cut(&[0], &[1, 2]);
+    net.cut(&[1, 2], &[0]);
+    alone_with_all(&[&nodes[0]]).await;
+    alone_with_all(&[&nodes[1], &nodes[2]]).await;
+    assert_eq!(nodes[0].metric("corten_cluster_no_quorum").await, 1.0);
+    assert_eq!(nodes[1].metric("corten_cluster_no_quorum").await, 0.0);
+    assert!(net.heal() > 0);
+    wait_for_agreement(&nodes).await;
+    each_has_one_scraper(&targets).await;
+
+    // A one-way partition leaves no target without an owner afterwards.
+    net.cut(&[1], &[0, 2]);
+    until("the node is missing", async || {
+        nodes[0].cluster_status().await["missing"] == serde_json::json!(["node-1"])
+    })
+    .await;
+    assert!(net.heal() > 0);
+    wait_for_agreement(&nodes).await;
+
+    // A flapping link.
+    for _ in 0..4 {
+        net.cut(&[2], &[0, 1]);
+        net.cut(&[0, 1], &[2]);
+        net.until_dropped(8).await;
+        net.heal();
+        net.until_delivered(24).await;
     }
+    wait_for_agreement(&nodes).await;
+    each_has_one_scraper(&targets).await;
+}
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn new_owner_catches_up_only_on_missed_scrapes() {
-        let targets = MockTargets::start(TARGETS).await;
-        let mut cluster = TestCluster::new(3, &scraped_every("15s", &targets));
-        // The allowed gap depends on the time that failure detection takes.
-        cluster.timeout_scale = 1;
-        let mut nodes = cluster.start(&[]).await;
-        until_active(&nodes).await;
-        until_sharded(&nodes).await;
-        after_scrapes(&targets, 1).await;
+/// The ring gives all heavy targets to one node.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn heavy_targets_move_to_less_loaded_nodes() {
+    const HEAVY: usize = 6;
+    let targets = MockTargets::start(TARGETS).await;
+    let cluster = TestCluster::new(3, &configuration(&targets));
 
-        // A repeated scrape makes three within one interval. A slow handoff can cause a few.
-        targets.forget_older_scrapes();
-        nodes[2].process.terminate(TIMEOUT).await.unwrap();
-        after_scrapes(&targets, 2).await;
-        let spans = targets.spans_of_scrapes(3);
-        let repeated = spans.iter().filter(|span| span.as_secs() < 16).count();
-        assert!(repeated <= 2, "{spans:?}");
+    let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
+    let owner = |number: &usize| {
+        let url = format!("http://{}/{number}", targets.address);
+        ring.owner_index(RingKey::from_identity(
+            format!("prometheus.scrape.shared\n{url}").as_bytes(),
+        ))
+    };
+    // The shares depend on the port, and only the largest is sure to have enough targets.
+    let owned_by = |node: usize| -> Vec<usize> {
+        (0..TARGETS)
+            .filter(|number| owner(number) == Some(node))
+            .collect()
+    };
+    let loaded = (0..3_usize)
+        .max_by_key(|node| owned_by(*node).len())
+        .unwrap();
+    // Taken from the ring, because targets can move before the first metrics request.
+    let share_before = owned_by(loaded).len() as f64;
+    let heavy: Vec<usize> = owned_by(loaded).into_iter().take(HEAVY).collect();
+    assert_eq!(heavy.len(), HEAVY);
+    heavy.iter().for_each(|number| targets.grow(*number, 500));
 
-        // A skipped scrape leaves a gap of two intervals.
-        nodes[1].process.kill().await.unwrap();
-        after_scrapes(&targets, 1).await;
-        let gaps = targets.spans_of_scrapes(2);
-        assert!(gaps.iter().all(|gap| gap.as_secs() < 29), "{gaps:?}");
-    }
+    let nodes = cluster.start(&["--cluster.balance-interval=2s"]).await;
+    until_sharded(&nodes).await;
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn partitions_keep_scraping_and_converge() {
-        let targets = MockTargets::start(TARGETS).await;
-        let mut cluster = TestCluster::new(3, &configuration(&targets));
-        let net = cluster.with_net().await;
-        let nodes = cluster.start(&[]).await;
-        until_sharded(&nodes).await;
+    until(
+        "heavy targets have moved and the load is even",
+        async || {
+            let cluster_status = nodes[2].cluster_status().await;
+            let peers = cluster_status["peers"].as_array().unwrap();
+            let work = peers.iter().map(|peer| peer["workRate"].as_f64().unwrap());
+            let busiest = work.clone().fold(0.0, f64::max);
+            cluster_status["pinned"].as_u64() > Some(0) && busiest < 1.3 * work.sum::<f64>() / 3.0
+        },
+    )
+    .await;
+    // The targets move one by one, each at its own scrape time.
+    until("the loaded node has released a target", async || {
+        nodes[loaded].targets().await < share_before
+    })
+    .await;
+    until_sharded(&nodes).await;
 
-        // Each side scrapes all targets, and the smaller one reports that it has no quorum.
-        net.cut(&[0], &[1, 2]);
-        net.cut(&[1, 2], &[0]);
-        alone_with_all(&[&nodes[0]]).await;
-        alone_with_all(&[&nodes[1], &nodes[2]]).await;
-        assert_eq!(nodes[0].metric("corten_cluster_no_quorum").await, 1.0);
-        assert_eq!(nodes[1].metric("corten_cluster_no_quorum").await, 0.0);
-        assert!(net.heal() > 0);
-        wait_for_agreement(&nodes).await;
-        each_has_one_scraper(&targets).await;
-
-        // A one-way partition leaves no target without an owner afterwards.
-        net.cut(&[1], &[0, 2]);
-        until("the node is missing", async || {
-            nodes[0].cluster_status().await["missing"] == serde_json::json!(["node-1"])
-        })
-        .await;
-        assert!(net.heal() > 0);
-        wait_for_agreement(&nodes).await;
-
-        // A flapping link.
-        for _ in 0..4 {
-            net.cut(&[2], &[0, 1]);
-            net.cut(&[0, 1], &[2]);
-            net.until_dropped(8).await;
-            net.heal();
-            net.until_delivered(24).await;
-        }
-        wait_for_agreement(&nodes).await;
-        each_has_one_scraper(&targets).await;
-    }
-
-    /// The ring gives all heavy targets to one node.
-    #[tokio::test(flavor = "multi_thread")]
-    async fn heavy_targets_move_to_less_loaded_nodes() {
-        const HEAVY: usize = 6;
-        let targets = MockTargets::start(TARGETS).await;
-        let cluster = TestCluster::new(3, &configuration(&targets));
-
-        let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
-        let owner = |number: &usize| {
-            let url = format!("http://{}/{number}", targets.address);
-            ring.owner_index(RingKey::from_identity(
-                format!("prometheus.scrape.shared\n{url}").as_bytes(),
-            ))
-        };
-        // The shares depend on the port, and only the largest is sure to have enough targets.
-        let owned_by = |node: usize| -> Vec<usize> {
-            (0..TARGETS)
-                .filter(|number| owner(number) == Some(node))
-                .collect()
-        };
-        let loaded = (0..3_usize)
-            .max_by_key(|node| owned_by(*node).len())
-            .unwrap();
-        // Taken from the ring, because targets can move before the first metrics request.
-        let share_before = owned_by(loaded).len() as f64;
-        let heavy: Vec<usize> = owned_by(loaded).into_iter().take(HEAVY).collect();
-        assert_eq!(heavy.len(), HEAVY);
-        heavy.iter().for_each(|number| targets.grow(*number, 500));
-
-        let nodes = cluster.start(&["--cluster.balance-interval=2s"]).await;
-        until_sharded(&nodes).await;
-
-        until(
-            "heavy targets have moved and the load is even",
-            async || {
-                let cluster_status = nodes[2].cluster_status().await;
-                let peers = cluster_status["peers"].as_array().unwrap();
-                let work = peers.iter().map(|peer| peer["workRate"].as_f64().unwrap());
-                let busiest = work.clone().fold(0.0, f64::max);
-                cluster_status["pinned"].as_u64() > Some(0)
-                    && busiest < 1.3 * work.sum::<f64>() / 3.0
-            },
-        )
-        .await;
-        // The targets move one by one, each at its own scrape time.
-        until("the loaded node has released a target", async || {
-            nodes[loaded].targets().await < share_before
-        })
-        .await;
-        until_sharded(&nodes).await;
-
-        let shares_after = count_targets(&nodes).await;
-        assert!(
-            shares_after[loaded] < share_before
-                && share_before - shares_after[loaded] < HEAVY as f64,
-            "node {loaded} had {share_before} targets: {shares_after:?}"
+    let shares_after = count_targets(&nodes).await;
+    assert!(
+        shares_after[loaded] < share_before && share_before - shares_after[loaded] < HEAVY as f64,
+        "node {loaded} had {share_before} targets: {shares_after:?}"
+    );
+    each_has_one_scraper(&targets).await;
+    for node in &nodes {
+        assert_eq!(node.metric("corten_cluster_targets_unowned").await, 0.0);
+        assert_eq!(
+            node.metric("corten_cluster_targets_multiply_owned").await,
+            0.0
         );
-        each_has_one_scraper(&targets).await;
-        for node in &nodes {
-            assert_eq!(node.metric("corten_cluster_targets_unowned").await, 0.0);
-            assert_eq!(
-                node.metric("corten_cluster_targets_multiply_owned").await,
-                0.0
-            );
-        }
     }
 }

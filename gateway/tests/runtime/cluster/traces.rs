@@ -185,6 +185,7 @@ async fn load(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn sampled_traces_stay_complete_through_membership_changes() {
     let free = ports::free(NODES_MAX + 1).unwrap();
     let (out, grpc) = free.split_first().unwrap();

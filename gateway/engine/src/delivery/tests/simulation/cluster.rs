@@ -459,6 +459,7 @@ impl ClusterSimulation {
 }
 
 #[test]
+#[ignore = "long"]
 fn cluster_stores_every_sample_under_partial_faults() {
     super::run_seeds(0..22, async |seed| {
         let simulation = Box::pin(ClusterSimulation::run(ClusterPlan::from_seed(seed))).await;

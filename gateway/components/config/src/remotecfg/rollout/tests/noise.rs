@@ -128,11 +128,13 @@ async fn check_false_rejections(traffic: fn(u64) -> Traffic) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn ten_noisy_sources_cause_at_most_one_percent_of_false_rejections() {
     check_false_rejections(|seed| Box::new(noisy_traffic(seed))).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn ten_held_out_sources_cause_at_most_one_percent_of_false_rejections() {
     check_false_rejections(held_out_traffic).await;
 }
