@@ -55,12 +55,12 @@ pub struct TargetRow {
     scenario: String,
     measured: String,
     target: &'static str,
-    /// Whether the measurement meets the target.
-    pub is_met: bool,
+    /// `None` if the measurement has no target.
+    is_met: Option<bool>,
 }
 
 impl TenantBenchmark {
-    /// Runs the benchmark. A missed target is not an error, but lost data is.
+    /// Runs the benchmark. A missed target is not an error, but lost or misdelivered data is.
     pub async fn run(self, options: &TenantOptions) -> Result<Vec<TargetRow>, Error> {
         let row = match self {
             Self::Flood => noisy::run(NoisyFault::Flood, options).await,
@@ -83,7 +83,7 @@ async fn measure_misdelivery(options: &TenantOptions) -> Result<TargetRow, Error
     };
     let outcome = faults::run(FaultScenario::Tenants, &options, &mut std::io::sink()).await?;
     let misdelivered = outcome.total.misdelivered;
-    if misdelivered == 0 && !outcome.passed() {
+    if misdelivered > 0 || !outcome.passed() {
         return Err(Error::new(outcome.to_string()));
     }
     Ok(TargetRow {
@@ -93,7 +93,7 @@ async fn measure_misdelivery(options: &TenantOptions) -> Result<TargetRow, Error
             outcome.acked
         ),
         target: "0",
-        is_met: misdelivered == 0,
+        is_met: Some(misdelivered == 0),
     })
 }
 
@@ -104,7 +104,11 @@ fn percent_above(base: f64, value: f64) -> f64 {
 
 impl fmt::Display for TargetRow {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let met = if self.is_met { "yes" } else { "no" };
+        let met = match self.is_met {
+            Some(true) => "yes",
+            Some(false) => "no",
+            None => "",
+        };
         write!(
             out,
             "| {} | {} | {} | {met} |",

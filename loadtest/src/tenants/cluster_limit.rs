@@ -58,6 +58,6 @@ pub(super) async fn run(options: &TenantOptions) -> Result<TargetRow, Error> {
         scenario: "Cluster limit, three nodes, all traffic on one".into(),
         measured: format!("{rate:.0} of {LIMIT} items/s accepted ({deviation:+.1}%)"),
         target: "within 10% after 5 s",
-        is_met: deviation.abs() <= 10.0,
+        is_met: Some(deviation.abs() <= 10.0),
     })
 }

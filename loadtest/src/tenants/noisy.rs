@@ -100,6 +100,6 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
             "others: {refused} of {requests} refused, p99 {before:.2?} to {during:.2?} ({increase:+.0}%)"
         ),
         target: "0 refused, p99 up by less than 20%",
-        is_met: refused == 0 && increase < 20.0,
+        is_met: Some(refused == 0 && increase < 20.0),
     })
 }

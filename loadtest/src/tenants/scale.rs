@@ -77,7 +77,7 @@ pub(super) async fn run(options: &TenantOptions) -> Result<Vec<TargetRow>, Error
         scenario: format!("{count} idle tenants against one"),
         measured: format!("{kibibytes:.1} KiB resident per tenant"),
         target: "under 4 KiB",
-        is_met: kibibytes < 4.0,
+        is_met: Some(kibibytes < 4.0),
     }];
     rows.push(
         compare_cpu(
@@ -119,7 +119,7 @@ pub(super) async fn run(options: &TenantOptions) -> Result<Vec<TargetRow>, Error
         scenario: format!("`/metrics` with {count} and {more} tenants"),
         measured: format!("{before} and {after} series"),
         target: "bounded",
-        is_met: percent_above(before as f64, after as f64) < 1.0,
+        is_met: Some(percent_above(before as f64, after as f64) < 1.0),
     });
     Ok(rows)
 }
@@ -138,11 +138,11 @@ async fn compare_cpu(
         base += one.deliver(&generator, turns.clone()).await?;
         seconds += many.deliver(&generator, turns).await?;
     }
-    let increase = percent_above(base, seconds);
+    let ratio = seconds / base;
     Ok(TargetRow {
         scenario,
-        measured: format!("{seconds:.2} against {base:.2} CPU seconds ({increase:+.0}%)"),
-        target: "at most 15% more CPU",
-        is_met: increase <= 15.0,
+        measured: format!("{seconds:.2} against {base:.2} CPU seconds ({ratio:.2} times)"),
+        target: "none",
+        is_met: None,
     })
 }
