@@ -71,6 +71,7 @@ struct TestNode {
     history: SplitHistory,
     table: GroupTable,
     second: i64,
+    receiving_since: i64,
     /// Unacknowledged entries, with their sequence and arrival time.
     queue: Vec<(u64, i64, Vec<u8>)>,
     sequence: u64,
@@ -87,6 +88,7 @@ impl TestNode {
             history: SplitHistory::default(),
             table: GroupTable::default(),
             second: 0,
+            receiving_since: EPOCH,
             queue: Vec::new(),
             sequence: 0,
             journal: Vec::new(),
@@ -134,7 +136,7 @@ impl TestNode {
             self.second += 1;
             let clock = Clock {
                 now: at(self.second),
-                receiving_since: EPOCH,
+                receiving_since: self.receiving_since,
             };
             let mut keys = self.table.keys();
             while !keys.is_empty() {

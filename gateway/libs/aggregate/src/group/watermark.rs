@@ -58,12 +58,16 @@ impl Group {
         let newest = self.newest_sample;
         let previous = std::mem::replace(&mut self.progress.previous, newest);
         let by_samples = previous.min(clock.now) - timing.delay;
+        let is_resuming = clock.now - clock.receiving_since < timing.delay;
 
         if clock.now - self.last_backlog_arrival < timing.delay {
             let now = clock.now.max(self.last_backlog_arrival);
             self.progress.record_backlog(now, newest, timing);
             return if is_memory_low || self.backlog_bytes() > BACKLOG_BYTES_MAX {
                 by_samples
+            } else if is_resuming {
+                // Other nodes may still hold samples from the last `delay` before the pause.
+                by_samples.min(self.progress.released - timing.delay)
             } else {
                 by_samples.min(self.progress.released)
             };
@@ -71,7 +75,7 @@ impl Group {
 
         self.progress.released = newest;
         self.progress.waiting = VecDeque::new();
-        if clock.now - clock.receiving_since < timing.delay {
+        if is_resuming {
             by_samples
         } else {
             clock.now - timing.delay

@@ -48,6 +48,27 @@ fn backlogs_within_the_delay_of_each_other_fill_their_own_windows() {
 }
 
 #[test]
+fn sample_that_another_node_held_during_a_pause_is_counted() {
+    for lag in [0, 5, 29] {
+        let mut node = TestNode::new(Aggregation::Counter);
+        node.send(&[("m", 10, 100.0)]);
+        node.run_until(20);
+        let held = node.split(&request("m", 20, 150.0, None)).entries.body;
+        // After this reset, no other sample includes the held increase.
+        node.send(&[("m", 30, 5.0), ("m", 40, 6.0)]);
+        node.run_until(42);
+
+        node.second = 200;
+        node.receiving_since = at(200);
+        node.send(&[("m", 100, 7.0), ("m", 170, 8.0)]);
+        node.run_until(200 + lag);
+        node.receive_entries(held);
+
+        assert_eq!(node.output("m"), "0@10 56@60 57@120 58@180", "{lag}");
+    }
+}
+
+#[test]
 fn long_backlogs_are_emitted_while_they_arrive() {
     let mut node = TestNode::new(Aggregation::Counter);
     for step in 0..125 {
