@@ -106,7 +106,14 @@ class Pipeline:
     def finish(self) -> range:
         """Stops the work, waits for its last window, and returns the ends of all windows."""
         self.deployment.is_working = False
-        end = time.time() + SCRAPE_INTERVAL + INTERVAL
+        stopped = time.time()
+
+        def has_final_values() -> bool:
+            return sum(samples[-1][0] > stopped for _, samples in self.raw.samples("app_depth")) == PODS
+
+        # On a busy host scrapes time out, and a pod's last increase appears much later.
+        wait_until("every pod is scraped again", has_final_values)
+        end = time.time() + INTERVAL
         wait_for_outputs(self.aggregated, end)
         return window_ends(self.started, end)
 
