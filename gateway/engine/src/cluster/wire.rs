@@ -208,6 +208,11 @@ impl WireOtlp {
 }
 
 impl PeerRequest {
+    /// No component has this ID, so members of all versions refuse a ping at once.
+    pub(super) fn ping() -> Self {
+        Self::empty("ping")
+    }
+
     /// A request that carries no data.
     pub(super) fn empty(handler: &str) -> Self {
         Self {

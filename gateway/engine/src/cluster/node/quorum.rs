@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
@@ -12,7 +12,7 @@ use crate::{
     batch::MemoryReservation,
     boxed,
     cluster::{
-        PeerAck, PeerFuture, PeerHandler, PeerRequest, Quorum,
+        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Quorum,
         roster::{Roster, VOTERS_MIN},
     },
 };
@@ -59,16 +59,34 @@ impl ClusterNode {
         })
     }
 
-    /// Waits until this node would have detected a partition that began before `start`, unless that
-    /// takes longer than `limit`. A change of the ring ends the wait, so that it delays no handover.
+    /// Waits until this node would have detected a partition that began before `start`. If that takes
+    /// longer than `limit`, it pings the voters, and waits only until enough of them respond. A change
+    /// of the ring ends the wait, so that it delays no handover.
     #[boxed]
     pub async fn wait_for_partition_detection(&self, start: Instant, limit: Duration) {
         let delay = ring::scale_timeout(PARTITION_DETECTION);
         let mut owners = self.owners();
         let is_agreed = owners.borrow_and_update().is_agreed();
-        if is_agreed && delay < limit && self.known_members() >= VOTERS_MIN {
-            let _ = timeout_at(start + delay, owners.changed()).await;
+        if is_agreed && self.known_members() >= VOTERS_MIN {
+            tokio::select! {
+                biased;
+                _ = timeout_at(start + delay, owners.changed()) => {}
+                true = self.ping_voters(), if delay >= limit => {}
+            }
         }
+    }
+
+    /// Returns whether so many voters respond that this node is not in a minority.
+    async fn ping_voters(&self) -> bool {
+        let Some(node) = &self.node else {
+            return true;
+        };
+        let voters = node.shared.roster.lock().to_saved().voters;
+        let pings = FuturesUnordered::new();
+        for voter in &voters {
+            pings.push(self.send(voter, PeerRequest::ping()));
+        }
+        reaches_half(pings).await
     }
 
     /// The number of members that are running or may return, including this node.
@@ -93,6 +111,23 @@ impl ClusterNode {
     }
 }
 
+/// Whether this node and the members that respond are at least half of all. A refusal is a response.
+async fn reaches_half<F>(mut pings: FuturesUnordered<F>) -> bool
+where
+    F: Future<Output = Result<PeerAck, PeerError>>,
+{
+    let total = pings.len() + 1;
+    let mut present = 1;
+    while Quorum::from_counts(present, total) == Quorum::Minority {
+        match pings.next().await {
+            None => return false,
+            Some(Err(PeerError::Unreachable(_))) => {}
+            Some(_) => present += 1,
+        }
+    }
+    true
+}
+
 pub(super) struct ForgetHandler(pub(super) Arc<Mutex<Roster>>);
 
 impl PeerHandler for ForgetHandler {
@@ -109,4 +144,34 @@ fn forget_and_log(roster: &Mutex<Roster>) -> Vec<String> {
         "removed the missing cluster members at an operator's request"
     );
     forgotten
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Refusal;
+
+    #[tokio::test(start_paused = true)]
+    async fn pings_rule_out_a_minority_without_waiting_for_all_members() {
+        // Each peer responds, is unreachable or hangs.
+        for (peers, expected) in [
+            ("hr", Some(true)),
+            ("uhr", Some(true)),
+            ("hurr", Some(true)),
+            ("uu", Some(false)),
+            ("uuur", Some(false)),
+            ("hhhr", None),
+        ] {
+            let pings = peers.chars().map(|peer| async move {
+                Err::<PeerAck, _>(match peer {
+                    'r' => PeerError::Refused(Refusal::unavailable("test", String::new())),
+                    'u' => PeerError::Unreachable(String::new()),
+                    _ => std::future::pending().await,
+                })
+            });
+            let pings = FuturesUnordered::from_iter(pings);
+            let result = tokio::time::timeout(PARTITION_DETECTION, reaches_half(pings)).await;
+            assert_eq!(result.ok(), expected, "{peers}");
+        }
+    }
 }

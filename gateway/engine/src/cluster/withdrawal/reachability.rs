@@ -13,9 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::MemberCondition;
 use crate::cluster::{PeerAck, PeerError, PeerLink, PeerRequest, node::NodeState};
 
-/// No component has this ID, so members of all versions refuse a ping at once.
-const PING: &str = "ping";
-
 /// A member is pinged after this time without a response, to tell a slow request from a broken link.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +93,7 @@ impl PeerReachability {
     }
 
     async fn ping(&self, link: &dyn PeerLink, member: &str) {
-        let request = PeerRequest::empty(PING);
+        let request = PeerRequest::ping();
         if let Err(_) | Ok(Err(PeerError::Unreachable(_))) = timeout(
             scale_timeout(PING_TIMEOUT),
             self.send(link, member, request),
