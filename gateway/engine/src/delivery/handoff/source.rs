@@ -43,6 +43,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for [`HandoffPurpose::Shutdown`].
 const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// No chunk starts this close to the time limit, or in the last quarter of a short limit. A chunk that
+/// is aborted in flight can end up on both nodes.
+const LAST_CHUNK_MARGIN: Duration = Duration::from_secs(2);
+
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The WAL counter with a random number that distinguishes this WAL's queues from those of others.
@@ -108,6 +112,8 @@ pub struct HandoffSource<'a> {
     endpoints: HashMap<String, (Option<EndpointReference>, Option<u64>)>,
     /// The nodes that are skipped until the next pass over the queues.
     unreachable: HashSet<String>,
+    /// The time from which no chunk is started.
+    cutoff: Option<Instant>,
     summary: HandoffSummary,
 }
 
@@ -121,6 +127,7 @@ impl<'a> HandoffSource<'a> {
             shutdown: None,
             endpoints: HashMap::new(),
             unreachable: HashSet::new(),
+            cutoff: None,
             summary: HandoffSummary::default(),
         }
     }
@@ -139,6 +146,7 @@ impl<'a> HandoffSource<'a> {
     }
 
     async fn run_within(mut self, limit: Duration) -> HandoffSummary {
+        self.cutoff = Instant::now().checked_add(limit - LAST_CHUNK_MARGIN.min(limit / 4));
         let cause = match timeout(limit, self.transfer_all()).await {
             Ok(Err(error)) => error.to_string(),
             Ok(Ok(())) | Err(_) => "the handoff timed out".to_owned(),
@@ -200,11 +208,18 @@ impl<'a> HandoffSource<'a> {
             if self.summary.records > records {
                 last_progress = Instant::now();
             }
-            if self.pending().is_empty() || last_progress.elapsed() >= self.stall_timeout() {
+            if self.pending().is_empty()
+                || self.is_past_cutoff()
+                || last_progress.elapsed() >= self.stall_timeout()
+            {
                 return Ok(());
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    fn is_past_cutoff(&self) -> bool {
+        self.cutoff.is_some_and(|cutoff| Instant::now() >= cutoff)
     }
 
     fn stall_timeout(&self) -> Duration {
@@ -279,7 +294,7 @@ impl<'a> HandoffSource<'a> {
     ) -> Result<(), TransferError> {
         let mut reader = queue.reader()?;
         let mut start = None;
-        loop {
+        while !self.is_past_cutoff() {
             let entries = read_chunk(&mut reader).await?;
             let Some(first) = entries.first() else {
                 return Ok(());
@@ -299,6 +314,7 @@ impl<'a> HandoffSource<'a> {
             }
             self.sync().await?;
         }
+        Ok(())
     }
 
     /// Records of the queue from before `start` may be on another node than this record.

@@ -99,6 +99,7 @@ enum Fault {
     Unreachable,
     LoseResponse,
     HangAfterCommit,
+    RespondSlowly,
 }
 
 struct FaultyTarget {
@@ -141,6 +142,10 @@ impl HandoffTarget for FaultyTarget {
             }
             match fault {
                 Fault::None => Ok(()),
+                Fault::RespondSlowly => {
+                    tokio::time::sleep(Duration::from_millis(1500)).await;
+                    Ok(())
+                }
                 Fault::Refuse => Err(refused("refused".to_owned())),
                 Fault::Unreachable | Fault::LoseResponse => {
                     Err(PeerError::Unreachable("no response".to_owned()))
@@ -158,9 +163,18 @@ fn open_nodes<const N: usize>(directory: &Path) -> [TestNode; N] {
     std::array::from_fn(|index| TestNode::open(directory, &index.to_string()))
 }
 
+async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSummary {
+    hand_off_within(source, target, Duration::MAX).await
+}
+
 /// Runs a handoff on the paused clock. The clock advances in small steps and stops while a WAL is
 /// busy, so that timeouts do not depend on the load of the host.
-async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSummary {
+async fn hand_off_within(
+    source: &TestNode,
+    target: &FaultyTarget,
+    limit: Duration,
+) -> HandoffSummary {
+    let handoff = HandoffSource::new(source.services.wal(), HandoverTimes::default(), target);
     tokio::time::pause();
     let tick = async {
         loop {
@@ -173,9 +187,23 @@ async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSum
         }
     };
     tokio::select! {
-        summary = source.hand_off(target) => summary,
+        summary = handoff.run(limit) => summary,
         () = tick => unreachable!(),
     }
+}
+
+#[tokio::test]
+async fn time_limit_leaves_each_record_on_one_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, peer] = open_nodes(directory.path());
+    for tenant in 0..12 {
+        source.fill(&format!("{QUEUE}{tenant}"), 1).await;
+    }
+    let slow = faulty_target(&[&peer], |_, _| Fault::RespondSlowly);
+    let summary = hand_off_within(&source, &slow, Duration::from_secs(10)).await;
+    assert!(summary.items > 0 && summary.errors[EXPORTER].contains("timed out"));
+    let moved = peer.records(EXPORTER).len() as u64;
+    assert_eq!(moved + summary.remaining_items, 12);
 }
 
 #[tokio::test]
