@@ -73,6 +73,8 @@ pub(super) struct Handovers {
     pub(super) stopped: CancellationToken,
     /// Any update refreshes the report of the backlogs.
     pub(super) is_handing_off: watch::Receiver<bool>,
+    /// Updated when a change of its zone moves a target to this node.
+    pub(super) zone_moves: watch::Receiver<()>,
 }
 
 struct HandoverTask {
@@ -210,6 +212,7 @@ impl HandoverTask {
             tokio::select! {
                 biased;
                 Ok(()) = self.node.owners.changed() => {}
+                Ok(()) = self.node.zone_moves.changed() => self.record_zone_move(),
                 Ok(()) = views.changed() => {}
                 Ok(()) = backlogs.changed() => {}
                 () = self.node.stopped.cancelled(), if !is_stopped => {}
@@ -294,6 +297,13 @@ impl HandoverTask {
         self.node
             .schedule
             .send_modify(|schedule| schedule.ring = None);
+    }
+
+    /// Starts an epoch in which all keys count as moved, as after a ring without this node. The ring
+    /// is the same, so routing continues, and the other members only follow the epoch.
+    fn record_zone_move(&mut self) {
+        self.skipped_rings.push(Ring::new(Vec::new()));
+        self.begin();
     }
 
     /// Returns whether this node must rejoin.

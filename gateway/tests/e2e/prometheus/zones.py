@@ -12,9 +12,10 @@ import sys
 import threading
 import time
 import urllib.parse
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from tier import CONFIGURATION, Tier, get, main, require
+from tier import CONFIGURATION, TIMEOUT, Tier, get, main, require
 
 INTERVAL = 5  # seconds
 JITTER = 0.5  # seconds by which a scrape may be late on a busy host
@@ -226,8 +227,36 @@ class Upgrade(Rollout):
         super().__init__(corten, directory, sys.argv[2])
 
 
+class ZoneChange(ZonedTier):
+    """All targets move to one zone while Prometheus is down."""
+
+    def __init__(self, corten, directory):
+        super().__init__(corten, directory, 3)
+        self.clients, self.file = {}, directory / "config.alloy"
+        for node in self.nodes:
+            self.configure(node, corten, has_zone=True)
+            node.command.append("--cluster.balance-interval=0s")
+            moved = [{**target, "__zone__": ZONES[0]} for target in json.loads(node.environment["TARGETS"])]
+            node.environment["MOVED"] = json.dumps(moved)
+
+    def apply_faults(self):
+        # The keys of a node that has just joined count as moved for 30 seconds.
+        self.check_locality(rounds=8)
+        self.prometheus.stop()
+        self.wait_for_new_samples()
+        self.wait_for_new_samples()
+        self.file.write_text(self.file.read_text().replace('"TARGETS"', '"MOVED"'))
+        # The new owner is last, so that no target has two owners.
+        for node in reversed(self.nodes):
+            urllib.request.urlopen(f"http://127.0.0.1:{node.port}/-/reload", b"", timeout=TIMEOUT).close()
+            time.sleep(INTERVAL / 2)
+        self.wait_for_new_samples()
+        self.prometheus.start()
+        self.wait_for_new_samples()
+
+
 if __name__ == "__main__":
-    scenarios = {scenario.__name__: scenario for scenario in [ZoneFailure, Rollout, Upgrade]}
+    scenarios = {scenario.__name__: scenario for scenario in [ZoneFailure, Rollout, Upgrade, ZoneChange]}
     for name in sys.argv[3:] or scenarios:
         print(f"--- {name}", flush=True)
         main(scenarios[name])

@@ -271,9 +271,14 @@ impl<W: Scraper> ScrapeLoops<W> {
         }
 
         let targets = plan.iter().map(|(target, _)| target.clone()).collect();
+        let mut rezoned = Vec::new();
         let wanted = plan.into_iter().map(|(target, work)| {
             let hash = target.hash();
-            let key = self.wanted.get(&hash).map(|known| known.key_without_zone);
+            let known = self.wanted.get(&hash);
+            if known.is_some_and(|known| !known.is_owned && known.target.zone != target.zone) {
+                rezoned.push(hash);
+            }
+            let key = known.map(|known| known.key_without_zone);
             let key = key.unwrap_or_else(|| target.key(self.ctx.id()));
             let wanted = PlannedTarget {
                 key_without_zone: key,
@@ -287,7 +292,11 @@ impl<W: Scraper> ScrapeLoops<W> {
         self.wanted = wanted.collect();
         self.statuses
             .set(targets, |hash| self.wanted.contains_key(hash));
-        self.reconcile().await
+        let gone = self.reconcile().await;
+        if rezoned.iter().any(|hash| self.wanted[hash].is_owned) {
+            self.ctx.services().cluster().record_zone_move();
+        }
+        gone
     }
 
     /// Starts loops for owned targets and cancels the rest. Returns the state that is no longer

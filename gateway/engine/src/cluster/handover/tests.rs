@@ -64,6 +64,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
         schedule: watch::Sender::default(),
         stopped: CancellationToken::new(),
         is_handing_off: watch::channel(false).1,
+        zone_moves: watch::channel(()).1,
     };
     let (stalls, _gate) = StallDetector::with_gate();
     let task = handovers.restore(SavedEpoch::default(), stalls).await;
@@ -101,6 +102,7 @@ struct HandoverFixture {
     roster: Arc<Mutex<Roster>>,
     owners: watch::Sender<Arc<OwnershipSnapshot>>,
     schedule: watch::Sender<DeliverySchedule>,
+    zone_moves: watch::Sender<()>,
     _directory: tempfile::TempDir,
 }
 
@@ -119,6 +121,7 @@ impl HandoverFixture {
         let roster = new_roster(&cluster);
         let owners = watch::Sender::new(snapshot("ab"));
         let schedule = watch::Sender::default();
+        let zone_moves = watch::Sender::new(());
         let handovers = Handovers {
             roster: roster.clone(),
             cluster,
@@ -130,6 +133,7 @@ impl HandoverFixture {
             schedule: schedule.clone(),
             stopped: CancellationToken::new(),
             is_handing_off: watch::channel(false).1,
+            zone_moves: zone_moves.subscribe(),
         };
         let (stalls, _) = StallDetector::with_gate();
         tokio::spawn(handovers.restore(SavedEpoch::default(), stalls).await);
@@ -141,6 +145,7 @@ impl HandoverFixture {
             roster,
             owners,
             schedule,
+            zone_moves,
             _directory: directory,
         }
     }
@@ -172,6 +177,16 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     publish_report(&node.peer, "ab", "stalls=1 epoch=2 next=3").await;
     assert!(current.is_agreed());
     assert_eq!(node.owned_since(), node.schedule.borrow().epoch);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_count_as_moved_as_soon_as_a_target_changes_its_zone() {
+    let node = HandoverFixture::start().await;
+    publish_report(&node.peer, "ab", "epoch=1 next=1").await;
+    let before = node.schedule.borrow().epoch;
+    node.zone_moves.send_replace(());
+    sleep(LEASE_INTERVAL).await;
+    assert!(node.owned_since() > before);
 }
 
 #[tokio::test(start_paused = true)]
