@@ -45,6 +45,7 @@ use crate::{
     registry,
     services::Services,
     source_map,
+    telemetry::build_info,
     usage::UsageTracker,
 };
 
@@ -525,11 +526,14 @@ fn hash_files(files: &[SourceFile]) -> String {
 }
 
 /// The build information, under Alloy's label names.
-const BUILD: [(&str, &str); 3] = [
-    ("goarch", std::env::consts::ARCH),
-    ("goos", std::env::consts::OS),
-    ("version", env!("CARGO_PKG_VERSION")),
-];
+fn build_labels() -> [(&'static str, &'static str); 4] {
+    [
+        ("goarch", std::env::consts::ARCH),
+        ("goos", std::env::consts::OS),
+        ("revision", build_info::commit()),
+        ("version", build_info::VERSION),
+    ]
+}
 
 /// The state behind the `corten_config_*` metrics.
 #[derive(Debug)]
@@ -601,7 +605,8 @@ impl Collector for ConfigLoadMetrics {
             None,
             MetricType::Gauge,
         )?;
-        ConstGauge::new(1_i64).encode(family.encode_family(&BUILD)?)?;
+        let labels = build_labels();
+        ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)?;
 
         let mut gauge = |name, help, value: f64| {
             let gauge = ConstGauge::new(value);

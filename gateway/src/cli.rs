@@ -42,7 +42,7 @@ pub use wal::{
 };
 pub use watch::{GatewayStatusOptions, NodeOptions, StatusOptions, TapOptions, TopOptions};
 
-use crate::{graph::Stability, net::ListenAddress};
+use crate::{graph::Stability, net::ListenAddress, telemetry::build_info};
 
 /// Corten is a telemetry gateway. It collects logs, metrics, traces and profiles, fsyncs them to a
 /// write-ahead log before acknowledging them, and forwards them to backends.
@@ -97,7 +97,12 @@ impl Cli {
 
 /// Returns the clap definition, for generating documentation and completions.
 pub(crate) fn command() -> clap::Command {
-    Cli::command()
+    let version: &'static str = match build_info::commit() {
+        "" => build_info::VERSION,
+        // clap accepts only a static string.
+        commit => format!("{} ({commit})", build_info::VERSION).leak(),
+    };
+    Cli::command().version(version)
 }
 
 pub(crate) use ignored::flags as ignored_flags;

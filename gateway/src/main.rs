@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use corten::cli::Command;
+use corten::{cli::Command, telemetry::build_info};
 use pprof_alloc::{Allocator, PprofAlloc};
 
 /// Heap sampling for `/debug/pprof/heap` is off unless enabled through the environment, because it
@@ -14,6 +14,7 @@ static ALLOCATOR: PprofAlloc = PprofAlloc::new()
 
 fn main() -> ExitCode {
     corten::commands::disable_huge_pages();
+    build_info::init_commit(option_env!("CORTEN_COMMIT").unwrap_or_default());
     let cli = corten::commands::read_command_line(std::env::args_os().collect())
         .unwrap_or_else(|error| error.exit());
     match cli.command {

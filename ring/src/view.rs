@@ -248,9 +248,9 @@ impl View {
     }
 
     /// Computes pins that balance the load better, if possible. Returns `None` while members run
-    /// different versions, because one of them may not support pins.
+    /// different versions, because one of them may not support pins. Build metadata is ignored.
     pub fn improved_pins(&self) -> Option<Pins> {
-        let mut versions = self.active().map(|member| &member.version);
+        let mut versions = self.active().map(|member| member.version.split('+').next());
         let first = versions.next()?;
         if versions.any(|version| version != first) {
             return None;
@@ -458,8 +458,14 @@ mod tests {
         let better = view_from(0, "b").improved_pins().unwrap();
         assert!(better > *view_from(0, "b").pins());
 
-        // Another version may not support pins.
         let mut members = members("b");
+        for (commit, member) in members.iter_mut().enumerate() {
+            member.1.set(VERSION, format!("0.2.0+{commit}"));
+        }
+        let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
+        assert_eq!(view.improved_pins(), Some(better));
+
+        // Another version may not support pins.
         members[3].1.set(VERSION, "0.0.1");
         let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
         assert_eq!(view.improved_pins(), None);

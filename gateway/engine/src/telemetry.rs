@@ -1,6 +1,7 @@
 //! Corten's own metrics, logs and traces.
 
 mod aliases;
+pub mod build_info;
 mod classic;
 mod durations;
 mod families;

@@ -59,6 +59,7 @@ use crate::{
     cluster::HandlerGuard,
     graph::{HealthState, NodeView},
     ledger::LedgerAccount,
+    telemetry::build_info,
 };
 
 /// The Content-Security-Policy: only this server's own resources may load. Labels and log lines are
@@ -192,7 +193,7 @@ impl FromRequestParts<UiState> for PageRequest {
             frame: PageContext {
                 prefix: window.prefix.to_string(),
                 node: member.unwrap_or_else(|| window.node.to_string()),
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: build_info::full_version(),
                 now: SystemTime::now(),
             },
             headers: parts.headers.clone(),

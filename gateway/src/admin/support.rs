@@ -25,6 +25,7 @@ use super::{components, redact};
 use crate::{
     app::App,
     delivery::{DeadLetterSelection, DeadLetters},
+    telemetry::build_info,
 };
 
 /// The directory inside the zip file.
@@ -95,7 +96,7 @@ async fn build_archive(app: &App, duration: Duration) -> ZipResult<Vec<u8>> {
 
 /// Returns build information in Alloy's format.
 fn build_metadata() -> String {
-    let version = env!("CARGO_PKG_VERSION");
+    let version = build_info::full_version();
     let system = std::env::consts::OS;
     let architecture = std::env::consts::ARCH;
     format!("build_version: {version}\nos: {system}\narchitecture: {architecture}\n")

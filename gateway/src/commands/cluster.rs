@@ -22,6 +22,7 @@ use crate::{
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
     cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions, OrderTimeout},
     net::ListenAddress,
+    telemetry::build_info::join_version,
 };
 
 /// Runs a subcommand of `corten cluster`.
@@ -98,7 +99,7 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
             zone,
         ] = cells;
         let row = format!(
-            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {queued:>16} \
+            "{name:24} {state:12} {addr:24} {version:18} {work:>12} {queued:>16} \
              {configuration:13} {zone}"
         );
         let _ = writeln!(text, "{}", row.trim_end());
@@ -133,7 +134,7 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
             &format!("{}{mark}", string(&peer["name"])),
             state,
             &string(&peer["addr"]),
-            &string(&peer["version"]),
+            &join_version(&string(&peer["version"]), &string(&peer["commit"])),
             &peer["workRate"].to_string(),
             &peer["owedBytes"].to_string(),
             hash.get(..12).unwrap_or(&hash),

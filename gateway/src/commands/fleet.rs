@@ -96,7 +96,7 @@ fn to_row(edge: &EdgeStatus) -> [String; 8] {
     let cells = [
         edge.id.clone(),
         format!("{}{role}", edge.group),
-        edge.version.clone(),
+        edge.full_version(),
         edge.running_revision.clone(),
         format!("{age} ago"),
         edge.queued_items

@@ -32,7 +32,7 @@ use crate::{
     cluster::ClusterNode,
     net::server::{HttpVersions, ServerConfig, ServerLimits},
     services::Services,
-    telemetry::LogHandle,
+    telemetry::{LogHandle, build_info},
 };
 
 /// How long shutdown waits for in-flight admin requests.
@@ -76,7 +76,8 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         .or(options.config.collector_files.first())
         .map_or_else(|| "built-in default".into(), |path| path.to_string_lossy());
     let config = admin::hide_inline_settings("--config", &config);
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), %config, "starting Corten");
+    let commit = Some(build_info::commit()).filter(|commit| !commit.is_empty());
+    tracing::info!(version = build_info::VERSION, commit, %config, "starting Corten");
     for warning in warnings {
         tracing::warn!("{warning}");
     }

@@ -6,3 +6,4 @@ mod docs;
 mod durability;
 mod layering;
 mod reference;
+mod versions;

@@ -1,6 +1,7 @@
 //! Tests of the configuration blocks, through the admin server and pipelines.
 
 mod backoff;
+mod build_info;
 mod certificates;
 mod endpoint;
 mod exporter_credentials;

@@ -29,7 +29,7 @@ fn main() -> io::Result<()> {
     let frame = PageContext {
         prefix: String::new(),
         node: "gateway-1".into(),
-        version: "0.1.0".into(),
+        version: env!("CARGO_PKG_VERSION").into(),
         now: SystemTime::now(),
     };
     let pages = [
@@ -566,7 +566,7 @@ fn cluster_page(frame: &PageContext) -> ClusterPage {
         address: format!("10.0.1.{number}:12345"),
         is_self: number == 1,
         state: "participant".into(),
-        version: "0.1.0".into(),
+        version: env!("CARGO_PKG_VERSION").into(),
         configuration: "9f31c07ab2d4".into(),
         owed: 100_000_000 * number,
         memory: 12,

@@ -116,7 +116,7 @@ impl FleetPage {
             @if !self.revisions.is_empty() { (self.render_revisions()) }
             form.search method="get" action=(frame.link("/fleet")) {
                 input type="search" name="search" value=(self.filter)
-                    placeholder="Edge, login, group, revision or state" aria-label="Search for edges";
+                    placeholder="Edge, group, version, revision or state" aria-label="Search for edges";
                 button { "Search" }
             }
             @if self.rows.is_empty() {

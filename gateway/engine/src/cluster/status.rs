@@ -9,6 +9,7 @@ use super::{
     Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
     withdrawal::MemberCondition,
 };
+use crate::telemetry::build_info::split_version;
 
 /// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -30,6 +31,8 @@ pub struct PeerStatus {
     pub zone: Option<String>,
     /// The Corten version.
     pub version: String,
+    /// The commit that it was built from, or empty if that is unknown.
+    pub commit: String,
     /// The hash of its configuration.
     pub configuration: String,
     /// Bytes queued for destinations.
@@ -93,6 +96,7 @@ pub struct ClusterStatus {
 
 impl PeerStatus {
     pub(super) fn from_member(member: &Member, view: &View) -> Self {
+        let (version, commit) = split_version(&member.version);
         Self {
             name: member.name.clone(),
             addr: member.gossip.to_string(),
@@ -100,7 +104,8 @@ impl PeerStatus {
             zone: view.zone(&member.name).map(str::to_owned),
             state: alloy_state(member.state),
             peer_addr: member.peer.map(|address| address.to_string()),
-            version: member.version.clone(),
+            version: version.to_owned(),
+            commit: commit.to_owned(),
             configuration: member.configuration.clone(),
             pending_bytes: member.load.owed_bytes,
             owed_bytes: member.load.owed_bytes,

@@ -9,6 +9,7 @@ use crate::{
     admin::peer_queries::{self, PeerQuery, PeerResponses, TenantCounts, trace_id},
     app::App,
     cluster::{ClusterStatus, PeerStatus, RingKey},
+    telemetry::build_info::join_version,
     trace_tracker::TraceId,
 };
 
@@ -91,7 +92,7 @@ fn member_row(peer: PeerStatus) -> MemberRow {
         address: peer.addr,
         is_self: peer.is_self,
         state: peer.state.to_owned(),
-        version: peer.version,
+        version: join_version(&peer.version, &peer.commit),
         configuration: peer.configuration,
         owed: peer.owed_bytes,
         memory: peer.memory_percent,

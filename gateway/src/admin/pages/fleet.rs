@@ -49,11 +49,13 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>)
         *page.counts.entry(edge.state()).or_default() += 1;
     }
     edges.retain(|edge| {
-        let fields: [&str; 6] = [
+        let version = edge.full_version();
+        let fields: [&str; 7] = [
             &edge.id,
             &edge.name,
             &edge.login,
             &edge.group,
+            &version,
             &edge.running_revision,
             edge.state(),
         ];
@@ -80,12 +82,12 @@ fn to_row(edge: EdgeStatus) -> EdgeRow {
     EdgeRow {
         state: edge_state(&edge),
         verdict: edge.describe(),
+        version: edge.full_version(),
         id: edge.id,
         name: edge.name,
         login: edge.login,
         group: edge.group,
         is_canary: edge.is_canary,
-        version: edge.version,
         revision: edge.running_revision,
         last_contact: Duration::from_secs(edge.last_contact_seconds),
         queued_items: edge.queued_items,

@@ -116,7 +116,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "usage",
         ],
     ),
-    ("cli", &["batch", "graph", "net"]),
+    ("cli", &["batch", "graph", "net", "telemetry"]),
     ("reference", &["alloy", "cli", "graph", "registry"]),
     ("lsp", &["app", "graph", "reference", "registry"]),
     (

@@ -9,13 +9,14 @@ use config::{
         messages::{GetConfigRequest, effective_config},
     },
 };
+use corten::telemetry::build_info::{self, VERSION};
 use http::Method;
 use prost::Message;
 use test_support::{
     capture, corten, eventually, free_address, free_port, http_request, loki::Loki,
 };
 
-use crate::blocks::gateway::Gateway;
+use crate::blocks::{build_info::COMMIT, gateway::Gateway};
 
 /// `store-1:a` and `office:b`
 const STORE: (&str, &str) = ("authorization", "Basic c3RvcmUtMTph");
@@ -108,7 +109,11 @@ impl FleetGateway {
     async fn call(&self, method: &str, role: &str, headers: &[(&str, &str)]) -> (u16, String) {
         let request = GetConfigRequest {
             id: "<b>edge".into(),
-            local_attributes: [("role".to_owned(), role.to_owned())].into(),
+            local_attributes: [
+                ("role".to_owned(), role.to_owned()),
+                ("collector.version".to_owned(), "0.1.0".to_owned()),
+            ]
+            .into(),
             effective_config: Some(effective_config(SECRET_CONTENT)),
             ..GetConfigRequest::default()
         };
@@ -220,6 +225,33 @@ async fn content_is_never_displayed() {
     }
     let (_, page) = fleet.gateway.get("/fleet", &[]).await;
     assert!(page.contains("&lt;b&gt;edge"), "{page}");
+}
+
+#[tokio::test]
+async fn edges_are_listed_with_and_without_a_commit() {
+    build_info::init_commit(COMMIT);
+    let fleet = FleetGateway::start("// empty").await;
+    let _edge = Gateway::start(&fleet.edge_config("new")).await;
+    fleet.call("GetConfig", "store", &[STORE]).await;
+    eventually(async || {
+        let edges = fleet.edges().await;
+        edges
+            .iter()
+            .any(|edge| edge.version == VERSION && edge.commit == COMMIT)
+    })
+    .await;
+
+    let (_, page) = fleet.gateway.get("/fleet", &[]).await;
+    let (_, table) = fleet.command("status").await;
+    let new = format!("{VERSION}+{COMMIT}");
+    for version in [new.as_str(), "0.1.0"] {
+        assert!(page.contains(&format!("<td>{version}</td>")), "{page}");
+        assert!(table.contains(&format!(" {version} ")), "{table}");
+    }
+
+    let (_, page) = fleet.gateway.get("/fleet?search=0.1.0", &[]).await;
+    assert!(page.contains("<td>0.1.0</td>"), "{page}");
+    assert!(!page.contains(&format!("<td>{new}</td>")), "{page}");
 }
 
 #[tokio::test]

@@ -24,6 +24,14 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) fn open_services(directory: &std::path::Path) -> Services {
+    let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
+    let log = wal::Options::new(directory.join("log"));
+    services.open(wal::Wal::open(log).unwrap());
+    services.set_storage(directory.to_owned());
+    services
+}
+
 /// A running gateway.
 pub(crate) struct Gateway {
     pub(crate) app: Arc<App>,
@@ -39,11 +47,11 @@ impl Gateway {
     }
 
     async fn unconfigured_in(directory: tempfile::TempDir) -> Self {
-        let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
-        let log = wal::Options::new(directory.path().join("log"));
-        services.open(wal::Wal::open(log).unwrap());
-        services.set_storage(directory.path().to_owned());
+        Self::serve(open_services(directory.path()), directory).await
+    }
 
+    /// Starts an unconfigured gateway on services that store their data in `directory`.
+    pub(crate) async fn serve(services: Services, directory: tempfile::TempDir) -> Self {
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();
         let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);

@@ -1,5 +1,6 @@
 //! One edge, as the API, the commands and the web UI present it.
 
+use engine::telemetry::build_info::join_version;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -20,6 +21,8 @@ pub struct EdgeStatus {
     pub group: String,
     pub is_canary: bool,
     pub version: String,
+    /// The commit that it was built from, or empty if that is unknown.
+    pub commit: String,
     /// The revision that this node serves to the edge.
     pub assigned_revision: String,
     /// The revision to which the verdict applies.
@@ -84,8 +87,16 @@ impl EdgeStatus {
             name: record.name,
             group: record.poll.group,
             version: record.poll.version,
+            commit: report
+                .map(|report| report.commit.clone())
+                .unwrap_or_default(),
             received_revision: record.poll.received,
         }
+    }
+
+    /// Its version, with its commit if that is known.
+    pub fn full_version(&self) -> String {
+        join_version(&self.version, &self.commit)
     }
 
     /// One word for the edge's state, as in the `state` label.

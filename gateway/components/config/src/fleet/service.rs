@@ -212,6 +212,7 @@ fn add_poll(record: &mut EdgeRecord, request: &CollectorRequest) {
             reason: to_reason(&report.reason),
             running: to_name(&report.running),
             problem: printable(&redact::text(&report.problem), PROBLEM_BYTES_MAX),
+            commit: to_name(&report.commit),
             ..*report
         });
         return;

@@ -56,6 +56,9 @@ pub struct EdgeReport {
     /// Whether that problem delays or loses data, unlike a warning or an operator's pause.
     #[prost(bool, tag = "8")]
     pub is_unhealthy: bool,
+    /// The commit that the edge was built from, or empty if that is unknown.
+    #[prost(string, tag = "9")]
+    pub commit: String,
 }
 
 /// An edge's verdict on a revision.

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use engine::{
     graph::{ComponentContext, ComponentError, Health},
     services::{NodeProblem, ProblemKind, ProblemSeverity},
+    telemetry::build_info,
 };
 use rand::Rng;
 use tokio::{
@@ -183,6 +184,7 @@ impl ConfigPoller {
                 poll_seconds: self.identity.poll_frequency.as_secs(),
                 problem: problem.map(ToString::to_string).unwrap_or_default(),
                 is_unhealthy: problem.is_some_and(makes_edge_unhealthy),
+                commit: build_info::commit().to_owned(),
             }),
         };
 

@@ -37,7 +37,7 @@ use crate::{
     },
     error::{ComponentError, ErrorContext},
     net::{ListenerRegistry, pinned::NodeIdentity},
-    telemetry::MetricsRegistry,
+    telemetry::{MetricsRegistry, build_info},
 };
 
 /// How often the key file is checked for changes.
@@ -83,7 +83,8 @@ impl ClusterNode {
             join: seeds,
             peer: Some(options.peer_advertise),
             certificate: Some(identity.fingerprint().0),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            // Older members display this value, so they show the commit too.
+            version: build_info::full_version(),
         };
         let cluster = Cluster::join_in_zone(joined, options.zone, &transport).await;
         let cluster = Arc::new(cluster.context("cannot join the cluster")?);
