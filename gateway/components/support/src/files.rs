@@ -8,6 +8,7 @@ mod directory_cache;
 mod file_positions;
 mod glob;
 mod group;
+mod held_lines;
 mod line_batch;
 mod logs;
 mod name_pattern;
@@ -38,7 +39,7 @@ pub use search::{FileTargets, GlobSearch};
 
 use engine::{batch::Labels, graph::ComponentContext};
 
-use self::{open_file::OpenFile, read_threads::ReadThreads};
+use self::{held_lines::HeldLineStore, open_file::OpenFile, read_threads::ReadThreads};
 use crate::{component_metrics, positions::TargetPosition, source_output::SourceOutput};
 
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
@@ -147,6 +148,7 @@ pub fn incomplete_logs_counter(ctx: &ComponentContext) -> Counter {
 pub struct TailContext {
     pub positions: FilePositions,
     pub output: SourceOutput,
+    held_lines: Option<Arc<HeldLineStore>>,
     last_commit: Mutex<Option<Instant>>,
     incomplete_files: Counter,
     /// The minimum and maximum polling interval.
@@ -173,6 +175,7 @@ impl TailContext {
         let blocked_max = ctx.services().source_memory().limit() / BLOCKED_FILE_BYTES;
         let cores = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
+            held_lines: None,
             positions,
             output,
             last_commit: Mutex::default(),
@@ -187,6 +190,14 @@ impl TailContext {
         }
     }
 
+    /// Backs up the lines of incomplete records, which are restored without labels. It has no effect
+    /// on a reader that another component runs, because none starts for a deleted log.
+    pub fn enable_line_backups(&mut self) {
+        if self.positions.lease().is_some() {
+            self.held_lines = HeldLineStore::new(&self.ctx).map(Arc::new);
+        }
+    }
+
     fn last_commit(&self) -> Option<Instant> {
         *self.last_commit.lock()
     }
@@ -198,7 +209,8 @@ impl TailContext {
     }
 
     /// Closes a file, and counts the lines that cannot be read again. Blocks.
-    fn abandon(&self, path: &str, file: OpenFile) {
+    fn abandon(&self, path: &str, mut file: OpenFile) {
+        let backup = file.lines.take_backup();
         let lines = file.abandon(path);
         if lines > 0 {
             tracing::error!(
@@ -207,6 +219,10 @@ impl TailContext {
             );
             self.incomplete_files.inc();
             self.output.dropped([("file_deleted", lines)].into());
+        } else if let Some(backup) = backup
+            && self.ctx.services().shutdown().limits().is_some()
+        {
+            backup.keep();
         }
     }
 }

@@ -385,3 +385,66 @@ async fn restart_of_a_container_completes_its_last_record() {
     host.loki.until_lines(1).await;
     assert_eq!(host.received(), ["START 0\n more"]);
 }
+
+/// Kills a receiver that holds the record in `text`. Returns the records of its next run, before
+/// which the file is continued with `rest`, or else deleted.
+async fn records_after_kill(joiner: &str, text: &str, rest: Option<&str>) -> Vec<String> {
+    let host = AgentHost::new(FileReader::Filelog, false).await;
+    let config = host
+        .config("a")
+        .replace("start_at", &format!("{joiner}\nstart_at"));
+    let flags = [
+        "--stability.level=experimental",
+        "--storage.drain-timeout=1m",
+    ];
+    let backups = host.directory.path().join("data/held_lines");
+    let has_backup = || {
+        let mut entries = fs::read_dir(&backups).into_iter().flatten();
+        entries.any(|entry| entry.unwrap().path().extension().unwrap() == "json")
+    };
+
+    host.append("app", text);
+    let gateway = Gateway::start(host.directory.path(), &config, &flags)
+        .await
+        .unwrap();
+    assert!(test_support::wait_until(async || has_backup()).await);
+    gateway.kill().await.unwrap();
+    match rest {
+        Some(rest) => host.append("app", rest),
+        None => fs::remove_file(host.path("app")).unwrap(),
+    }
+
+    let gateway = Gateway::start(host.directory.path(), &config, &flags)
+        .await
+        .unwrap();
+    host.loki.until_lines(1).await;
+    gateway.end().await.unwrap();
+    assert!(!has_backup());
+    host.received()
+}
+
+const JOINERS: [&str; 2] = [
+    r#"multiline { line_start_pattern = "^START" }"#,
+    r#"operators = [{
+        type = "recombine",
+        combine_field = "body",
+        is_first_entry = "body startsWith 'START'",
+        force_flush_period = "1h",
+    }]"#,
+];
+
+#[tokio::test]
+async fn held_record_survives_a_kill_and_the_deletion_of_its_file() {
+    for joiner in JOINERS {
+        let records = records_after_kill(joiner, "START 1\nmore\n", None).await;
+        assert_eq!(records, ["START 1\nmore"], "{joiner}");
+    }
+}
+
+#[tokio::test]
+async fn held_record_continues_after_a_kill() {
+    for joiner in JOINERS {
+        let records = records_after_kill(joiner, "START 1\nmore\n", Some("end\nSTART 2\n")).await;
+        assert_eq!(records, ["START 1\nmore\nend", "START 2"], "{joiner}");
+    }
+}

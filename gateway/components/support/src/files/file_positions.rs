@@ -84,7 +84,7 @@ pub fn numbers(read_position: &ReadPosition) -> [u64; 5] {
     ]
 }
 
-fn from_numbers([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
+pub(super) fn from_numbers([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
     ReadPosition {
         file,
         offset,

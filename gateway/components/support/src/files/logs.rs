@@ -39,6 +39,7 @@ use super::{
     LineBuffer, StartPosition, TailSource,
     file_positions::TailerKey,
     group::{WAIT_MAX, fits_group, forward_group, split_into_groups},
+    held_lines::HeldLines,
     open_file::{FileStage, OpenFile},
     reader::{CloseCause, TailedFile},
 };
@@ -77,6 +78,8 @@ pub struct TailedFiles<S: TailSource> {
     known: Vec<Arc<FileRegistry>>,
     /// Open files that wait for new labels or arguments, with their previous labels.
     detached: BTreeMap<TailerKey, (Labels, OpenFile)>,
+    /// The backups of the previous run whose files are not open yet. `None` until they are loaded.
+    backups: Option<BTreeMap<TailerKey, HeldLines>>,
     /// Recently active files, which are polled most often.
     active: Vec<TailedFile<S::Lines>>,
     idle: Vec<TailedFile<S::Lines>>,
@@ -122,6 +125,7 @@ impl<S: TailSource> TailedFiles<S> {
             skipped: BTreeMap::new(),
             known,
             detached: files,
+            backups: None,
             active: Vec::new(),
             idle: Vec::new(),
             reading: JoinSet::new(),
@@ -147,6 +151,7 @@ impl<S: TailSource> TailedFiles<S> {
         self.new_logs
             .update(origin, self.source.work().positions.last_search());
         self.skipped.retain(|key, _| self.wanted.contains_key(key));
+        self.load_backups().await?;
         self.apply_changes();
         self.begin().await?;
         let in_use = self.wanted.keys().chain(self.running.keys());

@@ -2,11 +2,18 @@
 //!
 //! It outlives a change of either, because a file that has been deleted cannot be opened again.
 
-use std::{collections::VecDeque, path::Path};
+use std::{collections::VecDeque, io, path::Path};
 
 use tail::{HostFileSystem, ReadPosition, ReadSize, TailedLine, Tailer};
 
+use super::{
+    file_positions::TailerKey,
+    held_lines::{BackupFile, HeldLineStore, HeldLines},
+};
 use crate::clock;
+
+/// The most text in a backup, which is rewritten as a whole while its record grows.
+const BACKUP_BYTES_MAX: usize = 2 << 20;
 
 /// How far a file has been closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +34,11 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    pub(super) fn new(tailer: Tailer<HostFileSystem>) -> Self {
+    pub(super) fn new(tailer: Tailer<HostFileSystem>, lines: UncommittedLines) -> Self {
         Self {
             tailer: Some(Box::new(tailer)),
             stage: FileStage::Tailing,
-            lines: UncommittedLines::default(),
+            lines,
         }
     }
 
@@ -79,9 +86,58 @@ pub(super) struct UncommittedLines {
     unprocessed: VecDeque<TailedLine>,
     /// The final positions of rotated files, each with the number of lines that precede it.
     finished: Vec<(usize, ReadPosition)>,
+    backup: Option<BackupFile>,
+    /// The number of leading lines for which a backup was written or has failed.
+    backed_up: usize,
 }
 
 impl UncommittedLines {
+    /// Continues with the lines of a backup.
+    pub(super) fn restored(held: HeldLines, backup: BackupFile) -> Self {
+        Self {
+            backed_up: held.lines.len(),
+            unprocessed: held.lines.into(),
+            finished: held.finished,
+            backup: Some(backup),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the component holds lines after the first `batched` that are not in the backup.
+    pub(super) fn needs_backup(&self, batched: usize) -> bool {
+        self.processed.len() > batched.max(self.backed_up)
+            && !self.has_unprocessed()
+            && self.text.len() <= BACKUP_BYTES_MAX
+    }
+
+    /// Saves the processed lines, which follow the position `start`. Blocks.
+    pub(super) fn back_up(
+        &mut self,
+        store: &HeldLineStore,
+        key: &TailerKey,
+        start: [u64; 5],
+    ) -> io::Result<()> {
+        let mut lines = Vec::new();
+        let mut offset: usize = 0;
+        for (line, bytes) in &self.processed {
+            let text = self.text[offset..offset + *bytes].to_owned();
+            lines.push(TailedLine { text, ..*line });
+            offset += *bytes;
+        }
+        self.backed_up = lines.len();
+        let held = HeldLines {
+            start,
+            lines,
+            finished: self.finished.clone(),
+        };
+        store.save(key, held, &mut self.backup)
+    }
+
+    pub(super) fn take_backup(&mut self) -> Option<BackupFile> {
+        self.backed_up = 0;
+        self.backup.take()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.processed.len() + self.unprocessed.len()
     }
@@ -131,6 +187,10 @@ impl UncommittedLines {
         // The file may now be idle for a long time.
         self.text = self.text[bytes..].to_owned();
         self.processed.shrink_to_fit();
+        self.backed_up = self.backed_up.saturating_sub(count);
+        if self.backed_up == 0 {
+            self.backup = None;
+        }
         for (preceding, _) in &mut self.finished {
             *preceding = preceding.saturating_sub(count);
         }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Flush, LineBuffer, TailContext,
     file_positions::{FilePositions, TailerKey, numbers},
+    held_lines::HeldLineStore,
     line_batch::{LineBatch, merge_payloads},
     open_file::{FileStage, OpenFile},
     pacing::ReadPacer,
@@ -49,6 +50,9 @@ const COMPLETION_WAIT: Duration = Duration::from_secs(2);
 
 /// How long the log of a restarted container must be idle before its last record counts as complete.
 const RESTART_WAIT: Duration = Duration::from_millis(500);
+
+/// How long lines are held before they are backed up. A busy log completes its records sooner.
+const BACKUP_AFTER: Duration = Duration::from_secs(1);
 
 /// At shutdown, a writer that pauses this long is assumed to be between two records.
 const WRITER_PAUSE: Duration = Duration::from_millis(25);
@@ -84,6 +88,10 @@ pub(super) struct TailedFile<L> {
     /// The file at the path when its target was removed. A fast writer must not keep it open.
     removed_at: Option<FileStat>,
     news: Instant,
+    held_lines: Option<Arc<HeldLineStore>>,
+    /// When a poll first found held lines without a backup.
+    held_since: Option<Instant>,
+    has_backup_failed: bool,
     component: Arc<str>,
     states: StatePublisher,
     incomplete_files: Counter,
@@ -119,6 +127,9 @@ impl<L: LineBuffer> TailedFile<L> {
             reservation: None,
             removed_at: None,
             news: Instant::now(),
+            held_lines: work.held_lines.clone(),
+            held_since: None,
+            has_backup_failed: false,
             component: work.ctx.id().clone(),
             states: work.ctx.states().publisher(),
             incomplete_files: work.incomplete_files.clone(),
@@ -159,6 +170,30 @@ impl<L: LineBuffer> TailedFile<L> {
             || self.batch.is_some()
             || self.open.lines.has_unprocessed()
             || self.needs_flush();
+        self.back_up_held_lines();
+    }
+
+    /// Backs up the lines of a record that stays incomplete. Blocks.
+    fn back_up_held_lines(&mut self) {
+        let batched = self.batch.as_ref().map_or(0, |batch| batch.lines);
+        if !self.open.lines.needs_backup(batched)
+            || self.held_since.get_or_insert_with(Instant::now).elapsed() < BACKUP_AFTER
+        {
+            return;
+        }
+        self.held_since = None;
+        let (Some(store), Some(start)) = (&self.held_lines, self.position.get()) else {
+            return;
+        };
+        let result = self.open.lines.back_up(store, &self.key, start);
+        let had_failed = std::mem::replace(&mut self.has_backup_failed, result.is_err());
+        if !had_failed && let Err(error) = result {
+            let path = &self.key.path;
+            tracing::warn!(
+                component = %self.component,
+                "failed to back up an incomplete record of {path} in the storage directory: {error}"
+            );
+        }
     }
 
     /// Whether lines of a container that has restarted are held. Nothing can follow them, and the
@@ -450,7 +485,11 @@ impl<L: LineBuffer> TailedFile<L> {
 
     /// Moves the buffer's records to the batch.
     pub(super) fn take_batch(&mut self, flush: Flush) {
-        match (&mut self.batch, self.buffer.take_batch(flush)) {
+        let next = self.buffer.take_batch(flush);
+        if next.is_some() {
+            self.held_since = None;
+        }
+        match (&mut self.batch, next) {
             (Some(batch), Some(next)) => batch.append(next),
             (None, next) => {
                 self.batch = next;

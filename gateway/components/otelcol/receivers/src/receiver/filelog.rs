@@ -623,8 +623,13 @@ impl FilelogSource {
             arguments.poll_interval,
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
+        let mut work = TailContext::new(file_positions, output, pauses, ctx.clone());
+        // A deleted container has no hints or metadata, so its lines could bypass their filters.
+        if arguments.filebeat.is_none() {
+            work.enable_line_backups();
+        }
         Ok(Self {
-            work: TailContext::new(file_positions, output, pauses, ctx.clone()),
+            work,
             settings: Arc::new(FilelogSettings {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?

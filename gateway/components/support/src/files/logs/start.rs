@@ -1,6 +1,6 @@
 //! Opens files, and decides where reading starts.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use engine::{
     batch::Labels,
@@ -14,7 +14,8 @@ use crate::{
     files::{
         StartPosition, TailSource,
         file_positions::{FilePositions, TailerKey},
-        open_file::OpenFile,
+        held_lines::{BackupFile, HeldLines},
+        open_file::{OpenFile, UncommittedLines},
         reader::TailedFile,
         succession::Predecessor,
     },
@@ -93,6 +94,49 @@ impl<S: TailSource> TailedFiles<S> {
         }
     }
 
+    /// Loads the backups of the files that are wanted or deleted, once. Deletes the others.
+    pub(super) async fn load_backups(&mut self) -> Result<(), ComponentError> {
+        let store = self.source.work().held_lines.clone();
+        let Some(store) = store.filter(|_| self.backups.is_none()) else {
+            return Ok(());
+        };
+        let component = self.source.work().ctx.id().clone();
+        let reader = store.clone();
+        let load = move || {
+            let loaded = reader.load().unwrap_or_else(|error| {
+                tracing::warn!(%component, "failed to list the backups of incomplete records: {error}");
+                BTreeMap::new()
+            });
+            loaded
+                .into_iter()
+                .map(|(key, held)| (!Path::new(&key.path).exists(), key, held))
+                .collect::<Vec<_>>()
+        };
+        let loaded = engine::task::run_blocking(load)
+            .await
+            .context("failed to load incomplete records")?;
+
+        let mut backups = BTreeMap::new();
+        for (is_deleted, key, held) in loaded {
+            // A file that stayed open through a reload still owns its backup.
+            if self.running.contains_key(&key) {
+                continue;
+            }
+            if is_deleted || self.wanted.contains_key(&key) {
+                backups.insert(key, held);
+            } else {
+                drop(store.claim(&key));
+            }
+        }
+        self.backups = Some(backups);
+        Ok(())
+    }
+
+    fn claim_backup(&mut self, key: &TailerKey) -> Option<(HeldLines, BackupFile)> {
+        let held = self.backups.as_mut()?.remove(key)?;
+        Some((held, self.source.work().held_lines.as_ref()?.claim(key)))
+    }
+
     /// Starts to tail the wanted files that are not tailed yet.
     pub(super) async fn begin(&mut self) -> Result<(), ComponentError> {
         let is_new =
@@ -100,6 +144,12 @@ impl<S: TailSource> TailedFiles<S> {
         let new = self.wanted.iter().filter(|(key, _)| is_new(key));
         let mut new: Vec<(TailerKey, Labels)> =
             new.map(|(key, set)| (key.clone(), set.clone())).collect();
+        // A deleted file is closed like a removed target, which flushes the lines of its backup.
+        for key in self.backups.iter().flat_map(BTreeMap::keys) {
+            if !self.wanted.contains_key(key) {
+                new.push((key.clone(), Labels::default()));
+            }
+        }
 
         self.has_unopened = false;
         for (key, _) in &new {
@@ -172,6 +222,7 @@ impl<S: TailSource> TailedFiles<S> {
 
         let mut files = Vec::new();
         for (key, labels, open) in all {
+            let backup = self.claim_backup(&key).filter(|_| open.is_none());
             let position = match positions.for_file(&key, &labels) {
                 Ok(position) => position,
                 Err(error) => {
@@ -179,7 +230,14 @@ impl<S: TailSource> TailedFiles<S> {
                     continue;
                 }
             };
-            let saved = FilePositions::at(&position).map(TailStart::At);
+            let backup = backup.and_then(|(held, file)| Some((held.after(position.get()?)?, file)));
+            let held_end = backup
+                .as_ref()
+                .and_then(|(held, _)| held.lines.last())
+                .map(|line| line.end);
+            let saved = held_end
+                .or_else(|| FilePositions::at(&position))
+                .map(TailStart::At);
             let Some(start) =
                 saved.or_else(|| self.new_logs.start(source.first(&key.path, &labels)))
             else {
@@ -192,9 +250,24 @@ impl<S: TailSource> TailedFiles<S> {
                 self.known
                     .push(Arc::new(FileRegistry::new(positions.all())));
             }
+            let mut restored = UncommittedLines::default();
+            if let Some((held, file)) = backup {
+                for (_, finished) in &held.finished {
+                    self.known[rank].remember(*finished);
+                }
+                restored = UncommittedLines::restored(held, file);
+            }
             let lines = source.lines(&key.path, &labels, &position);
             self.running.insert(key.clone(), labels);
-            files.push((start, key, self.known[rank].clone(), open, position, lines));
+            files.push((
+                start,
+                key,
+                self.known[rank].clone(),
+                open,
+                restored,
+                position,
+                lines,
+            ));
         }
         if files.is_empty() {
             return Ok(Vec::new());
@@ -204,9 +277,8 @@ impl<S: TailSource> TailedFiles<S> {
 
         let open = move || {
             let work = source.work();
-            let files = files
-                .into_iter()
-                .map(|(start, key, known, mut open, position, lines)| {
+            let files = files.into_iter().map(
+                |(start, key, known, mut open, restored, position, lines)| {
                     let options = source.options(&key.path);
                     let is_unusable = |open: &mut OpenFile| {
                         !open
@@ -219,12 +291,16 @@ impl<S: TailSource> TailedFiles<S> {
                     }
                     let open = open.unwrap_or_else(|| {
                         let disk = Arc::new(HostFileSystem);
-                        OpenFile::new(Tailer::new(disk, known, options, key.path.as_ref(), start))
+                        OpenFile::new(
+                            Tailer::new(disk, known, options, key.path.as_ref(), start),
+                            restored,
+                        )
                     });
                     let mut file = TailedFile::new(key, open, position, lines, work);
                     file.waits_at_end = matches!(start, TailStart::End { .. });
                     file
-                });
+                },
+            );
             // A rotated file belongs to its original tailer, so create all tailers before opening
             // any file.
             let mut files: Vec<TailedFile<S::Lines>> = files.collect();
