@@ -33,6 +33,11 @@ impl SharedFanout {
         self.0.read().clone()
     }
 
+    /// Replaces the receivers.
+    pub fn replace(&self, fanout: Fanout) {
+        *self.0.write() = fanout;
+    }
+
     /// Prepares an update of the receivers. `prepare_rest` gets the change without them.
     ///
     /// # Errors
@@ -55,11 +60,11 @@ impl SharedFanout {
             is_discovery_pending: change.is_discovery_pending,
         })?;
 
-        let shared = self.0.clone();
+        let shared = self.clone();
         let ctx = ctx.clone();
         Ok(rest.map(|rest| {
             ComponentUpdate::new(move || {
-                *shared.write() = fanout.for_component(&ctx);
+                shared.replace(fanout.for_component(&ctx));
                 rest.apply();
             })
         }))

@@ -129,10 +129,12 @@ fn new_targets_restart_no_component() {
 
 #[test]
 fn new_receivers_restart_no_scraper_profiler_or_container_reader() {
-    const PREFIXES: [&str; 8] = [
+    const PREFIXES: [&str; 10] = [
+        "database_observability.",
         "loki.source.docker.",
         "loki.source.kubernetes.",
         "loki.source.podlogs.",
+        "otelcol.receiver.httpcheck.",
         "prometheus.operator.",
         "prometheus.scrape.",
         "pyroscope.ebpf.",
@@ -148,13 +150,17 @@ fn new_receivers_restart_no_scraper_profiler_or_container_reader() {
             }
             checked += 1;
             let node = TestNode::new();
-            let unconnected = with_replaced(&example, &["forward_to"], "\nforward_to = []\n");
+            let unconnected = if example.id.starts_with("otelcol.") {
+                with_replaced(&example, &["output"], "\noutput { }\n")
+            } else {
+                with_replaced(&example, &["forward_to"], "\nforward_to = []\n")
+            };
             node.load(&unconnected).await.unwrap();
             let replaced = node.load(&example).await.unwrap().replaced;
             faults.extend(replaced.iter().map(|id| format!("{id} was restarted")));
             node.stop().await.unwrap();
         }
-        assert!(checked >= 12, "{checked}");
+        assert!(checked >= 13, "{checked}");
         faults
     });
 }

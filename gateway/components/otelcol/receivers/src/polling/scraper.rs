@@ -16,7 +16,10 @@ use protos::{
     Signal,
     otlp::{ExportMetricsServiceRequest, Message},
 };
-use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, response_memory};
+use support::{
+    ArgumentError, clock, rate_limited_log::RateLimitedLog, response_memory,
+    shared_fanout::SharedFanout,
+};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
@@ -69,6 +72,13 @@ impl ScrapeArguments {
             ));
         }
         Ok(())
+    }
+
+    fn without_output(&self) -> Self {
+        Self {
+            output: OutputBlock::default(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn catalog<S: MetricsScraper>(
@@ -155,9 +165,10 @@ impl Default for ReceiverStart {
 pub(crate) struct ScrapingReceiver<S> {
     /// The scraper and catalog for the next scrape.
     scraper: watch::Sender<(Arc<S>, Arc<MetricCatalog>)>,
+    /// Without `output`, which can change.
     arguments: ScrapeArguments,
     ownership: Ownership,
-    outputs: Fanout,
+    outputs: SharedFanout,
     /// The resource attributes of a discovered pod.
     pod_attributes: BTreeMap<String, String>,
     ctx: ComponentContext,
@@ -172,7 +183,8 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
     }
 
     fn update(&self, change: ArgumentChange<'_, S::Arguments>) -> UpdateResult {
-        if *S::scrape_arguments(change.new) != self.arguments
+        let arguments = S::scrape_arguments(change.new);
+        if arguments.without_output() != self.arguments
             || S::ownership(change.new) != self.ownership
             || change.old == change.new
         {
@@ -180,10 +192,14 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
         }
         let scraper = self.scraper.borrow().0.with_arguments(change.new.clone())?;
         let catalog = self.arguments.catalog(&scraper)?;
-        Ok(Some(ComponentUpdate::send(
-            &self.scraper,
-            (Arc::new(scraper), catalog),
-        )))
+        let next_scraper = ComponentUpdate::send(&self.scraper, (Arc::new(scraper), catalog));
+        let output = arguments.output.clone();
+        let outputs = self.outputs.clone();
+        let ctx = self.ctx.clone();
+        Ok(Some(ComponentUpdate::new(move || {
+            outputs.replace(metrics_fanout(&output, &ctx));
+            next_scraper.apply();
+        })))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -206,10 +222,7 @@ impl<S: PodScraper> ScrapingReceiver<S> {
         ctx: ComponentContext,
     ) -> Result<Self, ComponentError> {
         let receiver = Self::new(arguments, S::for_pod, ctx)?;
-        let outputs = output
-            .outputs(&receiver.ctx)
-            .for_signal(Signal::Metrics)
-            .clone();
+        let outputs = SharedFanout::from(metrics_fanout(output, &receiver.ctx));
         Ok(Self {
             outputs,
             pod_attributes,
@@ -228,14 +241,10 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
         let ownership = S::ownership(&all);
         let scraper = build(all)?;
         let catalog = arguments.catalog(&scraper)?;
-        let outputs = arguments
-            .output
-            .outputs(&ctx)
-            .for_signal(Signal::Metrics)
-            .clone();
+        let outputs = SharedFanout::from(metrics_fanout(&arguments.output, &ctx));
         Ok(Self {
             scraper: watch::Sender::new((Arc::new(scraper), catalog)),
-            arguments,
+            arguments: arguments.without_output(),
             ownership,
             outputs,
             pod_attributes: BTreeMap::new(),
@@ -284,14 +293,15 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             errors.extend(result.err());
             let mut is_refused = false;
             let mut has_metrics = false;
-            let unit = self.outputs.metric_consumers().unit();
+            let outputs = self.outputs.current();
+            let unit = outputs.metric_consumers().unit();
             for payload in encode_batches(scrape.resources, S::SCOPE, start, unit) {
                 has_metrics = true;
                 let batch = Batch {
                     context: BatchContext::default(),
                     payload,
                 };
-                if let Err(refusal) = intake.submit(&self.outputs, batch).await {
+                if let Err(refusal) = intake.submit(&outputs, batch).await {
                     errors.insert(0, ScrapeError::Refused(refusal).into());
                     is_refused = true;
                 }
@@ -317,6 +327,10 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             }
         }
     }
+}
+
+fn metrics_fanout(output: &OutputBlock, ctx: &ComponentContext) -> Fanout {
+    output.outputs(ctx).for_signal(Signal::Metrics).clone()
 }
 
 /// Encodes one batch at a time, so that a large scrape is in memory as OTLP all at once only if

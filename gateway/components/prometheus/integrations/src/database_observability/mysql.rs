@@ -566,9 +566,11 @@ impl graph::Component for Component {
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        self.watch
-            .feed
-            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
+        self.watch.prepare_update(
+            &change,
+            |arguments| &mut arguments.forward_to,
+            |arguments| &mut arguments.targets,
+        )
     }
 
     fn exports(&self) -> Exports {

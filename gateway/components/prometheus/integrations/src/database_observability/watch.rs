@@ -11,7 +11,7 @@ use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Health},
+    graph::{ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 use futures::{
@@ -21,8 +21,9 @@ use futures::{
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use support::{
-    receivers::loki::LogsReceiver,
+    receivers::loki::{LogsReceiver, fanout},
     sharding::{ClusteringBlock, LocalShard},
+    shared_fanout::SharedFanout,
     source_output::{AttachedState, PipelineRefused, SourceOutput},
     targets::TargetFeed,
     time::now,
@@ -46,11 +47,11 @@ const SHOWN: usize = 3;
 #[derive(Debug)]
 pub(super) struct DatabaseMonitor<O> {
     ctx: ComponentContext,
-    forward_to: Vec<LogsReceiver>,
+    outputs: SharedFanout,
     clustering: Option<ClusteringBlock>,
     databases: Vec<Arc<MonitoredDatabase<O>>>,
     /// Targets of external exporters.
-    pub(super) feed: TargetFeed<()>,
+    feed: TargetFeed<()>,
     /// The latest list of `feed`. The embedded exporter is used only while it is empty.
     external_targets: watch::Sender<Vec<Target>>,
     /// Server identities by instance. Kept across reloads so that scraping continues.
@@ -79,7 +80,7 @@ type IdentityLookup = BoxFuture<'static, Result<MetricsEndpoint, ComponentError>
 impl<O: DatabaseObserver> DatabaseMonitor<O> {
     pub(super) fn new(
         ctx: ComponentContext,
-        forward_to: Vec<LogsReceiver>,
+        mut forward_to: Vec<LogsReceiver>,
         clustering: Option<ClusteringBlock>,
         databases: Vec<MonitoredDatabase<O>>,
         external_targets: Vec<Target>,
@@ -87,13 +88,26 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         Self {
             identities: ctx.reload_state(),
             feed: TargetFeed::new((), external_targets.clone(), &ctx),
+            outputs: SharedFanout::take_from(&mut forward_to, fanout, &ctx),
             ctx,
-            forward_to,
             clustering,
             databases: databases.into_iter().map(Arc::new).collect(),
             external_targets: watch::Sender::new(external_targets),
             failures: Mutex::default(),
         }
+    }
+
+    /// Prepares an update that keeps the connections, if only receivers and targets have changed.
+    pub(super) fn prepare_update<A: Clone + PartialEq>(
+        &self,
+        change: &ArgumentChange<'_, A>,
+        forward_to: fn(&mut A) -> &mut Vec<LogsReceiver>,
+        targets: fn(&mut A) -> &mut Vec<Target>,
+    ) -> UpdateResult {
+        self.outputs
+            .prepare_update(change, forward_to, fanout, &self.ctx, |change| {
+                self.feed.prepare_update(change, targets, |_| Ok(None))
+            })
     }
 
     pub(super) fn ctx(&self) -> &ComponentContext {
@@ -135,11 +149,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             })
             .collect();
 
-        let mut output = SourceOutput::new(&self.ctx, &self.forward_to);
-        if self.forward_to.is_empty() {
-            // The component is used only for its metrics, which must not wait for an output of logs.
-            output = output.without_backpressure();
-        }
+        let output = SourceOutput::to(&self.ctx, self.outputs.clone());
 
         let (mine, others): (Vec<_>, Vec<_>) =
             self.databases.iter().map(|_| watch::channel(false)).unzip();
@@ -247,6 +257,12 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             let (collector, error) = match event {
                 ObserverEvent::Lines(lines) => {
                     let lines = database.streams(identity, lines);
+                    // Metrics must not wait for an output of logs if they are all that is used.
+                    let output = if self.outputs.current().is_empty() {
+                        output.without_backpressure()
+                    } else {
+                        output.clone()
+                    };
                     let forwarded = output.forward(lines, AttachedState::default()).await;
                     forwarded.unwrap_or_else(PipelineRefused::skip);
                     continue;
