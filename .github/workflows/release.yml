@@ -28,8 +28,58 @@ jobs:
           name: packages
           path: target/package
 
+  compose:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: docker compose build --build-arg "CORTEN_COMMIT=${GITHUB_SHA::12}"
+      - run: docker compose up --detach --no-build
+      - run: examples/compose/check.sh
+      - if: failure()
+        run: docker compose logs --tail 200
+
+  push:
+    needs: [test, package, compose]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: azure/setup-helm@v4
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: packages
+      - name: Name the artifacts
+        # Registries accept only lower-case names.
+        run: |
+          {
+            echo "VERSION=${GITHUB_REF_NAME#v}"
+            echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}"
+            echo "CHARTS=oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+          } >>"$GITHUB_ENV"
+      - name: Check the image's version and commit
+        run: |
+          docker load --input "packages/corten-$VERSION-linux-x86_64-image.tar"
+          docker run --rm "corten:$VERSION" --version | grep -xF "corten $VERSION (${GITHUB_SHA::12})"
+      - name: Package the chart with the published image as its default
+        run: |
+          sed -i "s|^  repository: corten$|  repository: $IMAGE|" examples/kubernetes/corten/values.yaml
+          helm package examples/kubernetes/corten
+          helm template "corten-$VERSION.tgz" | grep -F "image: \"$IMAGE:$VERSION\""
+      - name: Push the image and the chart
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          docker tag "corten:$VERSION" "$IMAGE:$VERSION"
+          docker push "$IMAGE:$VERSION"
+          helm push "corten-$VERSION.tgz" "$CHARTS"
+        env:
+          TOKEN: ${{ github.token }}
+
   publish:
-    needs: [test, package]
+    needs: push
     runs-on: ubuntu-24.04
     permissions:
       contents: write
