@@ -96,6 +96,9 @@ pub struct BatchContext {
     pub client: Option<IpAddr>,
     /// How downstream exporters merge this batch with others.
     pub merging: Option<MergeSettings>,
+    /// The number of items that the Collector's version of the source combines into one request, or 0.
+    /// It affects only how the batch counts towards `queue_size`.
+    pub source_batch_items: u32,
     /// The memory that the batch holds in the budget while it is in flight.
     pub reservation: Option<Arc<MemoryReservation>>,
     /// The target from which the series were scraped, with its metric metadata.

@@ -28,6 +28,9 @@ use crate::{
 /// How long after its last batch a stateful processor is assumed to wait for more.
 const STATEFUL_PERIOD: Duration = Duration::from_secs(60);
 
+/// The number of entries at which the Collector's log receivers forward a batch.
+const COLLECTOR_BATCH_ENTRIES: u32 = 100;
+
 /// The output of a log source.
 #[derive(Clone, Debug)]
 pub struct SourceOutput {
@@ -38,6 +41,8 @@ pub struct SourceOutput {
     tenant: Option<Tenant>,
     /// Whether the policy also applies without `tenant`, if it has a default tenant.
     uses_default_tenant: bool,
+    /// See [`BatchContext::source_batch_items`].
+    batch_items: u32,
     /// When a processor last queued a batch to process it later.
     last_queued: Arc<Mutex<Option<Instant>>>,
 }
@@ -116,6 +121,7 @@ impl SourceOutput {
             services: ctx.services().clone(),
             tenant: None,
             uses_default_tenant: false,
+            batch_items: 0,
             last_queued: Arc::default(),
         }
     }
@@ -153,6 +159,16 @@ impl SourceOutput {
     pub fn for_default_tenant(self) -> Self {
         Self {
             uses_default_tenant: true,
+            ..self
+        }
+    }
+
+    /// Counts entries towards `queue_size` in the batches that the Collector's log receivers form.
+    /// They are still forwarded without delay.
+    #[must_use]
+    pub fn counted_in_batches(self) -> Self {
+        Self {
+            batch_items: COLLECTOR_BATCH_ENTRIES,
             ..self
         }
     }
@@ -304,6 +320,7 @@ impl SourceOutput {
                 metadata: RequestMetadata::new(source),
                 reservation: attached.reservation.clone(),
                 is_combined: !may_wait,
+                source_batch_items: self.batch_items,
                 ..BatchContext::default()
             };
             let batch = Batch {

@@ -38,6 +38,7 @@ pub fn body_of(
         tenant: key.tenant.clone(),
         metadata: stored.metadata,
         merging: stored.merging,
+        source_batch_items: stored.source_batch_items,
         own: stored.own,
         owned_since: stored.stamp.owned_since,
         ..BatchContext::default()
@@ -58,6 +59,7 @@ pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, record::R
             tenant: key.tenant.clone(),
             metadata: stored.metadata,
             merging: stored.merging,
+            source_batch_items: stored.source_batch_items,
             own: stored.own,
             owned_since: stored.stamp.owned_since,
             ..BatchContext::default()

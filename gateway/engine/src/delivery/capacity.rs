@@ -267,7 +267,13 @@ impl CapacityMeter {
                 1.0,
             );
         };
-        let batch_items = decoded.merging.map_or(1, |merging| merging.items.max(1));
+        let mut batch_items = decoded.merging.map_or(1, |merging| merging.items.max(1));
+        if matches!(self.settings.size, QueueSize::Requests(_)) {
+            // Upstream, a batch consists of whole requests of the source.
+            batch_items = batch_items
+                .checked_next_multiple_of(u64::from(decoded.source_batch_items))
+                .unwrap_or(batch_items);
+        }
         let batch_records = batch_items.div_ceil(record.items.max(1)) as f64;
 
         let counted = match self.settings.size {

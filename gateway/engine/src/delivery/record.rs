@@ -62,6 +62,9 @@ pub(super) struct RecordAttributes {
     barrier: u64,
     #[prost(message, optional, tag = "20")]
     stamp: Option<OrderStamp>,
+    /// See [`BatchContext::source_batch_items`].
+    #[prost(uint32, tag = "21")]
+    source_batch_items: u32,
     /// Identifies the message of a shared log that the record was copied from.
     #[prost(bytes = "bytes", tag = "999")]
     log_origin: bytes::Bytes,
@@ -114,6 +117,7 @@ pub(crate) struct StoredRecord {
     pub(super) accepted_at: SystemTime,
     pub(super) metadata: RequestMetadata,
     pub(super) merging: Option<MergeSettings>,
+    pub(super) source_batch_items: u32,
     pub(super) own: bool,
     pub(super) is_passable: bool,
     pub(super) stored_before: u64,
@@ -130,6 +134,7 @@ pub(super) fn encode(
 ) -> wal::Record {
     let attributes = RecordAttributes {
         own: context.own,
+        source_batch_items: context.source_batch_items,
         stamp: (context.owned_since > 0).then(|| OrderStamp {
             owned_since: context.owned_since,
             ..OrderStamp::default()
@@ -169,6 +174,7 @@ impl RecordAttributes {
             stored_before: 0,
             barrier: 0,
             stamp: None,
+            source_batch_items: 0,
             log_origin: bytes::Bytes::new(),
         }
     }
@@ -285,6 +291,7 @@ pub(super) fn stored(
             wait_milliseconds: merging.wait_milliseconds,
         }),
         own: attributes.own,
+        source_batch_items: attributes.source_batch_items,
         is_passable: attributes.is_passable,
         stored_before: attributes.stored_before,
         stamp: attributes.stamp.unwrap_or_default(),
@@ -337,6 +344,7 @@ impl StoredRecord {
         let attributes = RecordAttributes {
             is_passable,
             own: self.own,
+            source_batch_items: self.source_batch_items,
             stamp: Some(self.stamp).filter(|stamp| stamp.writer != 0),
             log_origin: self.log_origin.clone(),
             ..RecordAttributes::new(frame, &self.metadata, self.merging)

@@ -121,7 +121,7 @@ pub enum CatchUp {
 pub enum QueueSize {
     /// Limited only by the queue's share of the WAL.
     Unbounded,
-    /// Requests. Behind a batch processor, each counts as its fraction of a batch.
+    /// Requests. Behind a batch processor or a batching source, each counts as its fraction of a batch.
     Requests(u64),
     /// Log records, data points or spans.
     Items(u64),

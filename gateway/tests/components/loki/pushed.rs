@@ -1,12 +1,13 @@
 //! The `otelcol` network log receivers in the `corten` binary.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use loadtest::ports;
 use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
+    time::timeout,
 };
 
 use super::filelog::{arrived, way};
@@ -73,6 +74,42 @@ async fn tcp_lines_and_syslog_messages_become_records() {
         assert!(labels.contains("hostname=\"h\""), "{labels}");
         assert!(times.contains(&1_767_323_045_500_000_000), "{times:?}");
     }
+}
+
+#[tokio::test]
+async fn queue_of_one_request_holds_many_single_entries() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = test_support::free_address();
+    let config = format!(
+        "otelcol.receiver.fluentforward \"in\" {{
+            endpoint = \"127.0.0.1:PORT\"
+            output {{
+                logs = [otelcol.exporter.otlphttp.down.input]
+            }}
+        }}
+        otelcol.exporter.otlphttp \"down\" {{
+            client {{
+                endpoint = \"http://{backend}\"
+            }}
+            sending_queue {{
+                queue_size = 1
+            }}
+        }}"
+    );
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
+    for chunk in b'a'..=b'j' {
+        // ["t", [[1700000000, {"log": CHUNK}]], {"chunk": CHUNK}]
+        let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
+        event.extend(1_700_000_000_u32.to_be_bytes());
+        event.extend(b"\x81\xa3log\xa1");
+        event.push(chunk);
+        event.extend(b"\x81\xa5chunk\xa1");
+        event.push(chunk);
+        let response = timeout(Duration::from_secs(60), send_request(&gateway.api, &event)).await;
+        assert_eq!(response.expect("the queue is full").last(), Some(&chunk));
+    }
+    gateway.kill().await;
 }
 
 #[tokio::test]

@@ -73,6 +73,33 @@ fn queue_holds_its_size_and_the_batch_that_is_being_filled() {
 }
 
 #[test]
+fn record_counts_as_its_fraction_of_the_sources_batch() {
+    for (size, merging, items, expected) in [
+        (QueueSize::Requests(3), None, 1, 24 + 7),
+        (QueueSize::Requests(3), None, 8, 3),
+        // The batch processor needs two requests of 8 items for a batch of 10.
+        (QueueSize::Requests(2), BATCH, 1, 32 + 15),
+        (QueueSize::Items(20), None, 1, 20),
+    ] {
+        clock::run(async {
+            let rig = stopped(sized(size));
+            let mut accepted = 0;
+            for _ in 0..50 {
+                let context = BatchContext {
+                    merging,
+                    source_batch_items: 8,
+                    ..BatchContext::default()
+                };
+                let result = rig.submit_with(context, "", logs(1..=items), items).await;
+                accepted += u64::from(result.is_ok());
+            }
+            assert_eq!(accepted, expected, "{size:?} {merging:?} {items}");
+            rig.end().await;
+        });
+    }
+}
+
+#[test]
 fn mixed_records_keep_their_counts_across_a_restart() {
     clock::run(async {
         let settings = sized(QueueSize::Requests(6));

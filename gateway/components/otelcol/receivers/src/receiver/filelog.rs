@@ -618,7 +618,8 @@ impl FilelogSource {
         }
 
         let outputs = arguments.output.outputs(ctx);
-        let output = SourceOutput::with_own_buffers(ctx, outputs.for_signal(Signal::Logs).clone());
+        let output = SourceOutput::with_own_buffers(ctx, outputs.for_signal(Signal::Logs).clone())
+            .counted_in_batches();
         let pauses = [
             arguments.poll_interval,
             arguments.poll_interval.max(QUIET_PAUSE),

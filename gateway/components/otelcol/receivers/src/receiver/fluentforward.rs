@@ -158,7 +158,8 @@ impl graph::Component for Component {
                 encryption: super::tcplog::load_tls(self.arguments.tls.as_ref())?,
                 memory: ctx.services().memory().clone(),
                 output: SourceOutput::to(ctx, output.outputs(ctx).for_signal(Signal::Logs).clone())
-                    .for_default_tenant(),
+                    .for_default_tenant()
+                    .counted_in_batches(),
             },
             component: ctx.id().clone(),
             body: if self.arguments.record_as_body {

@@ -81,7 +81,8 @@ impl LineListener {
                 encryption,
                 memory: ctx.services().memory().clone(),
                 output: SourceOutput::to(ctx, outputs.for_signal(Signal::Logs).clone())
-                    .for_default_tenant(),
+                    .for_default_tenant()
+                    .counted_in_batches(),
             },
             component: ctx.id().clone(),
             failures: RateLimitedLog::for_component(ctx),

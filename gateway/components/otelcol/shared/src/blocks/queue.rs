@@ -73,7 +73,8 @@ pub struct SendingQueue {
     pub blocking: bool,
     /// The unit of `queue_size`: `requests`, `items` (log records, data points or spans) or
     /// `bytes`. Behind `otelcol.processor.batch`, a request counts as its fraction of a batch, at most
-    /// one, and the batch that is being filled does not count.
+    /// one, and the batch that is being filled does not count. The `filelog`, `fluentforward`, `journald`,
+    /// `syslog` and `tcplog` receivers count in the same way, with batches of 100 entries.
     #[attr(default = "requests")]
     pub sizer: QueueSizeUnit,
     /// Whether to respond to the client only after the backend responds. Equivalent to

@@ -35,7 +35,8 @@ impl Component {
                 .outputs(&self.ctx)
                 .for_signal(Signal::Logs)
                 .clone(),
-        );
+        )
+        .counted_in_batches();
         let component = &**self.ctx.id();
         let failures = RateLimitedLog::for_component(&self.ctx);
 
