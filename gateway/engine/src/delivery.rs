@@ -65,4 +65,7 @@ pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueS
 pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};
 pub use verdict::{DeliveryVerdict, ItemOutcomes, RejectedItems, Rejection, RetryCause};
 
-pub use crate::batch::{OnFull, exporter_type};
+pub use crate::{
+    batch::{OnFull, exporter_type},
+    services::BackendAddress,
+};

@@ -31,7 +31,9 @@ pub use fan_out::{FanOutRegistry, SharedRequest};
 pub use outage_log::OutageLog;
 pub use problems::{NodeProblem, ProblemId, ProblemKind, ProblemProbe, ProblemSeverity};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
-pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
+pub use queue_registry::{
+    BackendAddress, DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry,
+};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{RemoteComponent, RemoteEngine, RemoteGraph, RemoteGraphHandle, RemoteLoad};
 pub use shutdown::{DrainLimits, ShutdownState};

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use http::Uri;
 
-use super::{DeliveryVerdict, Uplink};
+use super::{BackendAddress, DeliveryVerdict, Uplink};
 use crate::{
     batch::{OtlpFrame, RequestMetadata, Signal, Tenant},
     graph::{ComponentContext, ComponentError},
@@ -24,9 +24,15 @@ pub trait Destination: Send + Sync + 'static {
     fn send(&self, request: ExportRequest) -> SendFuture<'_>;
 
     /// Where a signal is sent over TCP, if one of Corten's receivers supports the protocol.
-    /// Without a URL, the default handoff leaves the destination's queues on this node.
     fn url(&self, _signal: Signal) -> Option<&Uri> {
         None
+    }
+
+    /// Where the data is stored. The default handoff moves queues only to a node with the same
+    /// address, and leaves them on this node if the address has no URL.
+    fn address(&self) -> BackendAddress {
+        let signals = Signal::ALL.into_iter();
+        BackendAddress::from_urls(signals.filter_map(|signal| self.url(signal).cloned()))
     }
 
     /// Checks that everything needed for sending is available. Until then, data stays queued.

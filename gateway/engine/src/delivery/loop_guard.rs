@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink};
+use super::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink};
 use crate::{
     batch::{Signal, Tenant},
     graph::{ComponentContext, ComponentError},
@@ -75,6 +75,10 @@ impl Destination for LoopGuard {
 
     fn url(&self, signal: Signal) -> Option<&Uri> {
         self.inner.url(signal)
+    }
+
+    fn address(&self) -> BackendAddress {
+        self.inner.address()
     }
 
     fn ready(&self) -> Result<(), ComponentError> {

@@ -131,7 +131,7 @@ impl QueueSender {
         self.name.register_shared_name(self.ctx.services());
         let registry = self.ctx.services().queues();
         let _limits = registry.register_limits(self.name(), self.limits());
-        self.register_urls();
+        self.register_address();
         let rescan = registry.register(self.name());
         let _headers = registry.register_headers(self.name(), &self.settings.context_keys);
         let reserve = |_| {
@@ -165,15 +165,14 @@ impl QueueSender {
         .0
     }
 
-    fn register_urls(&self) {
+    fn register_address(&self) {
         let name = self.name();
         // The destinations of a load balancer come and go, and are named after their addresses.
         if matches!(self.name, QueueName::Known(_)) && name != *self.ctx.id() {
             return;
         }
-        let signals = Signal::ALL.into_iter();
-        let urls = signals.filter_map(|signal| self.destination.url(signal).cloned());
-        self.ctx.services().queues().set_urls(name, urls.collect());
+        let address = self.destination.address();
+        self.ctx.services().queues().set_address(name, address);
     }
 
     fn limits(&self) -> DestinationLimits {

@@ -28,8 +28,8 @@ pub struct QueueLockRegistry {
     /// The names of the client headers that each running destination forwards.
     headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
     limits: Mutex<HashMap<Arc<str>, Weak<DestinationLimits>>>,
-    /// The URLs of each destination. They outlast its sender, because the handoff runs after that.
-    urls: Mutex<HashMap<Arc<str>, Vec<Uri>>>,
+    /// The address of each destination. It outlasts the sender, because the handoff runs after that.
+    addresses: Mutex<HashMap<Arc<str>, BackendAddress>>,
     /// The IDs of the components in the latest configuration.
     pub configured: tokio::sync::watch::Sender<Vec<Arc<str>>>,
 }
@@ -45,6 +45,25 @@ pub struct DestinationLimits {
     pub accepts_out_of_order: bool,
     /// Whether it sends one request at a time.
     pub is_sequential: bool,
+}
+
+/// Where a destination stores data. Nodes compare a hash of it before a default handoff.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackendAddress {
+    /// The servers. There are none for a local backend, such as a file.
+    pub urls: Vec<Uri>,
+    /// The topics, tables, indexes or key prefixes on those servers.
+    pub names: Vec<String>,
+}
+
+impl BackendAddress {
+    /// The address of a backend that its URLs alone identify.
+    pub fn from_urls(urls: impl IntoIterator<Item = Uri>) -> Self {
+        Self {
+            urls: urls.into_iter().collect(),
+            names: Vec::new(),
+        }
+    }
 }
 
 /// The right to read one queue.
@@ -107,16 +126,16 @@ impl QueueLockRegistry {
         new
     }
 
-    pub(crate) fn set_urls(&self, destination: Arc<str>, urls: Vec<Uri>) {
-        self.urls.lock().insert(destination, urls);
+    pub(crate) fn set_address(&self, destination: Arc<str>, address: BackendAddress) {
+        self.addresses.lock().insert(destination, address);
     }
 
-    /// `None` for a sender that reports no URL. The list is empty for queues that their name alone
+    /// `None` for a sender with a local backend. The address is empty for queues that their name alone
     /// identifies, such as those of a sampler or a load balancer.
-    pub(crate) fn urls_of(&self, destination: &str) -> Option<Vec<Uri>> {
-        match self.urls.lock().get(destination) {
-            Some(urls) => (!urls.is_empty()).then(|| urls.clone()),
-            None => Some(Vec::new()),
+    pub(crate) fn address_of(&self, destination: &str) -> Option<BackendAddress> {
+        match self.addresses.lock().get(destination) {
+            Some(address) => (!address.urls.is_empty()).then(|| address.clone()),
+            None => Some(BackendAddress::default()),
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
-    delivery::{DeliveryVerdict, RetryCause},
+    delivery::{BackendAddress, DeliveryVerdict, RetryCause},
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::request::parse_url;
@@ -89,6 +89,9 @@ pub(crate) trait DocumentMapping: Send + Sync + 'static {
 
     /// Whether all items of a signal go to the same index.
     fn has_fixed_index(&self, signal: Signal) -> bool;
+
+    /// The configured names from which the index of an item is derived.
+    fn index_settings(&self) -> Vec<String>;
 }
 
 /// Writes a bulk operation. If the ID is empty, one is generated later.
@@ -192,6 +195,10 @@ impl<M> BulkStore<M> {
 
 #[async_trait]
 impl<M: DocumentMapping> RecordStore for BulkStore<M> {
+    fn address(&self) -> BackendAddress {
+        self.client.address(self.mapping.index_settings())
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, offload},
-    delivery::{DeliveryVerdict, ExportRequest, RetryCause, classify},
+    delivery::{BackendAddress, DeliveryVerdict, ExportRequest, RetryCause, classify},
     graph::ComponentError,
     net::{
         client::{BackendResponse, PooledClient, USER_AGENT},
@@ -52,6 +52,14 @@ pub(crate) struct PostClient {
 impl PostClient {
     pub(crate) fn first_url(&self) -> Option<&Uri> {
         self.urls.first().map(|(url, _)| url)
+    }
+
+    /// The address of the tables or indexes with these names.
+    pub(crate) fn address(&self, names: Vec<String>) -> BackendAddress {
+        BackendAddress {
+            urls: self.urls.iter().map(|(url, _)| url.clone()).collect(),
+            names,
+        }
     }
 
     pub(crate) fn new(

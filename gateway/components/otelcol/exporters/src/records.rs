@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     batch::{MemoryBudget, Refusal, WorkingMemory, offload},
-    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    delivery::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture},
     graph::{ComponentContext, ComponentError},
 };
 use protos::{BufferCharge, MemoryMeter, Signal};
@@ -68,6 +68,11 @@ pub(crate) trait RecordStore: Send + Sync + 'static {
     /// As [`Destination::url`].
     fn url(&self) -> Option<&http::Uri> {
         None
+    }
+
+    /// As [`Destination::address`].
+    fn address(&self) -> BackendAddress {
+        BackendAddress::from_urls(self.url().cloned())
     }
 }
 
@@ -255,6 +260,10 @@ impl RecordBackend {
 }
 
 impl Destination for RecordBackend {
+    fn address(&self) -> BackendAddress {
+        self.store.address()
+    }
+
     fn url(&self, _: engine::batch::Signal) -> Option<&http::Uri> {
         self.store.url()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use engine::{
     batch::{MemoryBudget, WorkingMemory},
-    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    delivery::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture},
     graph::ComponentError,
 };
 use protos::{Signal, edit::edit_metered};
@@ -120,6 +120,10 @@ pub(crate) struct TaggingDestination {
 }
 
 impl Destination for TaggingDestination {
+    fn address(&self) -> BackendAddress {
+        self.backend.address()
+    }
+
     fn url(&self, signal: engine::batch::Signal) -> Option<&http::Uri> {
         self.backend.url(signal)
     }

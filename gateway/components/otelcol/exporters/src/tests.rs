@@ -1,5 +1,6 @@
 //! The records that each exporter writes, and the verdicts for its backend's responses.
 
+mod addresses;
 mod responses;
 mod retries;
 

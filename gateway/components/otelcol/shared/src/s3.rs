@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cloud::sigv4::{self, Sigv4, Sigv4Signer};
 use engine::{
+    delivery::BackendAddress,
     graph::ComponentError,
     net::{
         client::{ClientSettings, PooledClient},
@@ -206,6 +207,21 @@ impl S3Archive {
             ));
         }
         url.parse()
+    }
+
+    /// The address of the objects whose keys start with `path` and the configured prefixes.
+    pub fn address(&self, path: &str) -> BackendAddress {
+        let arguments = &self.arguments;
+        BackendAddress {
+            // An invalid URL is reported by each upload.
+            urls: Vec::from_iter(self.url(&arguments.s3_bucket, "", &[]).ok()),
+            names: vec![
+                path.to_owned(),
+                arguments.s3_prefix.clone(),
+                arguments.s3_partition_format.clone(),
+                arguments.file_prefix.clone(),
+            ],
+        }
     }
 }
 

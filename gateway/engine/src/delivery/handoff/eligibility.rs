@@ -11,6 +11,7 @@ use super::EndpointReference;
 use crate::{
     batch::{QueueKey, Signal},
     services::Services,
+    telemetry::redact::stable_url,
 };
 
 /// Sources whose streams stay on this node. After a restart, their new lines would overtake a
@@ -31,7 +32,7 @@ pub(super) fn may_move(services: &Services, queue: &str) -> bool {
     let reads_host_logs = |id: &str| HOST_LOG_SOURCES.contains(&component_type(id));
     let pauses = services.ledger().paused_queues();
     pauses.find_pause(destination).is_none()
-        && services.queues().urls_of(destination).is_some()
+        && services.queues().address_of(destination).is_some()
         && !(key.signal == Signal::Logs && services.configured().any(reads_host_logs))
 }
 
@@ -39,18 +40,27 @@ pub(super) fn may_move(services: &Services, queue: &str) -> bool {
 /// the backends cannot be compared.
 pub(super) fn backend_fingerprint(services: &Services, destination: &str) -> Option<u64> {
     let endpoint = EndpointReference::for_destination(services.wal(), destination);
-    let urls = services.queues().urls_of(destination)?;
+    let address = services.queues().address_of(destination)?;
     let host = services.cluster().advertised_ip();
     let seed = endpoint.map_or(0, |endpoint| endpoint.fingerprint);
-    Some(urls.iter().fold(seed, |seed, url| {
-        xxh3_64_with_seed(qualify_url(url, host).as_bytes(), seed)
-    }))
+    // Peers receive the hash, from which a weak password could be guessed.
+    let urls = address
+        .urls
+        .iter()
+        .map(|url| stable_url(&qualify_url(url, host)));
+    Some(
+        urls.chain(address.names)
+            .fold(seed, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed)),
+    )
 }
 
 /// A loopback URL names another backend on each host.
 fn qualify_url(url: &Uri, host: Option<IpAddr>) -> String {
     let name = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = name.eq_ignore_ascii_case("localhost")
+    // S3 puts the bucket in front of the host name.
+    let last_label = name.rsplit('.').next().unwrap_or(name);
+    let is_local = name.is_empty()
+        || last_label.eq_ignore_ascii_case("localhost")
         || name
             .parse::<IpAddr>()
             .is_ok_and(|address| address.is_loopback() || address.is_unspecified());
@@ -74,6 +84,8 @@ mod tests {
         for (url, hosts, expected) in [
             ("http://mimir/push", ["10.0.0.1", "10.0.0.2"], true),
             ("http://localhost:9090", ["10.0.0.1", "10.0.0.2"], false),
+            ("localhost:9092", ["10.0.0.1", "10.0.0.2"], false),
+            ("http://bucket.localhost", ["10.0.0.1", "10.0.0.2"], false),
             ("http://[::1]:9090", ["10.0.0.1", "10.0.0.2"], false),
             ("http://127.0.0.1:9090", ["10.0.0.1", "10.0.0.1"], true),
             ("http://127.0.0.1:9090", ["127.0.0.1", "127.0.0.2"], true),

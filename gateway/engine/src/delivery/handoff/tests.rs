@@ -378,19 +378,22 @@ async fn data_follows_its_endpoint_when_queue_names_differ() {
 #[tokio::test]
 async fn shutdown_moves_a_queue_only_to_a_node_with_the_same_backend() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, other, same] = open_nodes(directory.path());
-    for (node, url) in [
-        (&source, "http://a"),
-        (&other, "http://b"),
-        (&same, "http://a"),
+    let [source, other, other_table, same] = open_nodes(directory.path());
+    for (node, url, table) in [
+        (&source, "http://a/?password=old", "logs"),
+        (&other, "http://b/?password=old", "logs"),
+        (&other_table, "http://a/?password=old", "audit"),
+        (&same, "http://a/?password=new", "logs"),
     ] {
-        node.services
-            .queues()
-            .set_urls(EXPORTER.into(), vec![url.parse().unwrap()]);
+        let address = crate::delivery::BackendAddress {
+            urls: vec![url.parse().unwrap()],
+            names: vec![table.to_owned()],
+        };
+        node.services.queues().set_address(EXPORTER.into(), address);
     }
     source.fill(QUEUE, 5).await;
 
-    for (peer, expected) in [(&other, 0), (&same, 5)] {
+    for (peer, expected) in [(&other, 0), (&other_table, 0), (&same, 5)] {
         let target = faulty_target(&[peer], |_, _| Fault::None);
         let handoff = HandoffSource::new(source.services.wal(), HandoverTimes::default(), &target);
         handoff
@@ -411,9 +414,11 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     assert!(moves(QUEUE) && moves(LOGS));
     for exporter in [
         "m.x/otelcol.exporter.file.out",
-        "otelcol.exporter.kafka.out",
+        "otelcol.exporter.logfile.out",
     ] {
-        node.services.queues().set_urls(exporter.into(), Vec::new());
+        node.services
+            .queues()
+            .set_address(exporter.into(), Default::default());
         assert!(!moves(&format!("{exporter}/traces/team")));
     }
     assert!(!moves("dead-letters/@team/loki.write.out"));

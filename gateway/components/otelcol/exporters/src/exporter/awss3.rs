@@ -25,7 +25,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, MemoryBudget, MergeSettings, offload},
-    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    delivery::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture},
     graph::{ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header::CONTENT_ENCODING};
@@ -375,6 +375,11 @@ impl S3Backend {
 }
 
 impl Destination for S3Backend {
+    fn address(&self) -> BackendAddress {
+        self.archive
+            .address(&self.arguments.s3_uploader.s3_base_prefix)
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             self.attempt(request)

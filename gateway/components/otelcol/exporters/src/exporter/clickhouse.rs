@@ -34,7 +34,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Buf;
 use engine::{
-    delivery::{DeliveryVerdict, ExportRequest, RetryCause},
+    delivery::{BackendAddress, DeliveryVerdict, ExportRequest, RetryCause},
     graph::{ComponentContext, ComponentError},
     net::client::BackendResponse,
 };
@@ -188,6 +188,11 @@ impl ClickhouseStore {
 
 #[async_trait]
 impl RecordStore for ClickhouseStore {
+    fn address(&self) -> BackendAddress {
+        let tables = SignalTable::ALL.map(|table| self.schema.name(table, ""));
+        self.client.address(tables.into())
+    }
+
     /// The first byte of a record identifies its table.
     fn encode(
         &self,

@@ -339,6 +339,14 @@ impl Arguments {
 }
 
 impl DocumentMapping for Arguments {
+    fn index_settings(&self) -> Vec<String> {
+        vec![
+            self.logs_index.clone(),
+            self.metrics_index.clone(),
+            self.traces_index.clone(),
+        ]
+    }
+
     fn has_fixed_index(&self, signal: Signal) -> bool {
         !self.logstash_format.enabled && self.configured_index(signal).is_some()
     }

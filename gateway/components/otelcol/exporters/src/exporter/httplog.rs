@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use engine::{
-    delivery::DeliveryVerdict,
+    delivery::{BackendAddress, DeliveryVerdict},
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::request::parse_url;
@@ -114,6 +114,10 @@ pub(crate) struct HttpLogStore {
 
 #[async_trait]
 impl RecordStore for HttpLogStore {
+    fn address(&self) -> BackendAddress {
+        self.client.address(Vec::new())
+    }
+
     fn encode(
         &self,
         _: &ItemContext<'_>,

@@ -19,8 +19,8 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use engine::{
     batch::{Codec, Consumer, MemoryBudget, offload},
     delivery::{
-        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
-        SendFuture, admit,
+        BackendAddress, DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender,
+        RetryCause, SendFuture, admit,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
 };
@@ -508,6 +508,7 @@ impl graph::Component for Component {
         }
 
         let cluster = KafkaDestination {
+            address: backend_address(&arguments.brokers, &routes),
             writer: arguments.writer()?,
             budget: ctx.services().memory().clone(),
             has_retry_limit: !arguments.retry_on_failure.max_elapsed_time.is_zero(),
@@ -567,8 +568,27 @@ impl graph::Component for Component {
     }
 }
 
+fn backend_address(brokers: &[String], routes: &[SignalRoute]) -> BackendAddress {
+    let mut brokers = add_default_ports(brokers);
+    brokers.sort();
+    let urls: Result<Vec<http::Uri>, _> = brokers.iter().map(|broker| broker.parse()).collect();
+    let topics = routes.iter().flat_map(|route| {
+        [
+            &route.topic,
+            &route.topic_from_attribute,
+            &route.topic_from_metadata,
+        ]
+    });
+    BackendAddress {
+        // A broker that cannot be parsed may be local, so the queues then stay on this node.
+        urls: urls.unwrap_or_default(),
+        names: topics.cloned().collect(),
+    }
+}
+
 /// The Kafka cluster as a delivery destination.
 struct KafkaDestination {
+    address: BackendAddress,
     writer: Producer,
     budget: MemoryBudget,
     /// Whether the data selects the topic.
@@ -607,6 +627,10 @@ impl KafkaDestination {
 }
 
 impl Destination for KafkaDestination {
+    fn address(&self) -> BackendAddress {
+        self.address.clone()
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }
@@ -655,6 +679,23 @@ mod tests {
     use support::testing::decode;
 
     use super::*;
+
+    #[test]
+    fn address_consists_of_the_brokers_and_topics() {
+        let address = |brokers: &str, topic: &str| {
+            let text = format!("brokers = [{brokers}]\ntopic = {topic:?}");
+            let arguments = decode::<Arguments>(&text).unwrap();
+            backend_address(
+                &arguments.brokers,
+                &[arguments.route(Signal::Logs).unwrap()],
+            )
+        };
+        let first = address(r#""a", "[::1]:1""#, "logs");
+        assert_eq!(first.urls.len(), 2);
+        assert_eq!(first, address(r#""[::1]:1", "a:9092""#, "logs"));
+        assert_ne!(first, address(r#""b", "[::1]:1""#, "logs"));
+        assert_ne!(first, address(r#""a", "[::1]:1""#, "audit"));
+    }
 
     #[test]
     fn accepts_alloy_arguments() {

@@ -105,6 +105,18 @@ pub(crate) struct OpenSearchMapping {
 }
 
 impl DocumentMapping for OpenSearchMapping {
+    fn index_settings(&self) -> Vec<String> {
+        let arguments = &self.arguments;
+        vec![
+            arguments.dataset.clone(),
+            arguments.namespace.clone(),
+            arguments.logs_index.clone(),
+            arguments.logs_index_fallback.clone(),
+            arguments.traces_index.clone(),
+            arguments.traces_index_fallback.clone(),
+        ]
+    }
+
     fn has_fixed_index(&self, signal: Signal) -> bool {
         let arguments = &self.arguments;
         let (index, time_format) = match signal {

@@ -27,7 +27,7 @@ use cloud::sigv4::Sigv4;
 use data_encoding::BASE64;
 use engine::{
     batch::{MergeSettings, offload},
-    delivery::{DeliveryVerdict, ExportRequest},
+    delivery::{BackendAddress, DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
     net::client::BackendResponse,
 };
@@ -336,6 +336,10 @@ impl S3LogStore {
 
 #[async_trait]
 impl RecordStore for S3LogStore {
+    fn address(&self) -> BackendAddress {
+        self.archive.address(&self.arguments.lines.path)
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -26,7 +26,7 @@ use std::{io, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use engine::{
     batch::MergeSettings,
-    delivery::{DeliveryVerdict, RetryCause},
+    delivery::{BackendAddress, DeliveryVerdict, RetryCause},
     graph::{ComponentContext, ComponentError},
     net::{
         dial::{DialSettings, Dialer},
@@ -215,6 +215,13 @@ impl SyslogStore {
 
 #[async_trait]
 impl RecordStore for SyslogStore {
+    fn address(&self) -> BackendAddress {
+        BackendAddress {
+            urls: vec![self.url.clone()],
+            names: vec![format!("{:?}", self.arguments.network)],
+        }
+    }
+
     fn url(&self) -> Option<&Uri> {
         (self.arguments.network == SyslogNetwork::Tcp).then_some(&self.url)
     }
