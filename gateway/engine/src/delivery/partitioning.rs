@@ -47,6 +47,7 @@ pub fn partition_record(
 
     let context = BatchContext {
         merging: stored.merging,
+        source_batch_items: stored.source_batch_items,
         own: stored.own,
         ..BatchContext::default()
     };
