@@ -29,7 +29,8 @@ impl ServerConnection {
         Self::from_parts(scheme, credentials, address, options)
     }
 
-    /// Like [`ServerConnection::new`], but a valid URL may have an `@` in its path or query.
+    /// Like [`ServerConnection::new`], but a valid URL may have an `@` in a query value, or where
+    /// it cannot end a password.
     fn of_backend(url: &str, options: &ConnectionOptions) -> Result<Self, CommandError> {
         let (scheme, rest) = split_scheme(url);
         let uri = url
@@ -39,6 +40,13 @@ impl ServerConnection {
         let Some(authority) = uri.as_ref().and_then(Uri::authority) else {
             return Self::new(url, options);
         };
+        if may_end_password(rest, authority.as_str().len()) {
+            return Err(
+                "the server's address is ambiguous: write an @ after the host as %40, and \
+                        percent-encode the password or use --password-file"
+                    .into(),
+            );
+        }
         match authority.as_str().rfind('@') {
             Some(at) => Self::from_parts(scheme, &rest[..at], &rest[at + 1..], options),
             None => Self::from_parts(scheme, "", rest, options),
@@ -116,6 +124,17 @@ pub(super) fn split_scheme(url: &str) -> (Option<&str>, &str) {
     }
 }
 
+/// Whether an `@` after the authority could end an unescaped password, as in `me:123/x@host`.
+fn may_end_password(address: &str, authority_length: usize) -> bool {
+    address.match_indices('@').any(|(at, _)| {
+        let before = &address[..at];
+        let is_query_value = before
+            .split_once('?')
+            .is_some_and(|(path, query)| path.contains('/') && query.contains('='));
+        at >= authority_length && before.contains(':') && !is_query_value
+    })
+}
+
 /// `Uri` accepts any text as a port.
 fn has_valid_port(url: &Uri) -> bool {
     url.authority().is_some_and(|authority| {
@@ -162,6 +181,26 @@ mod tests {
                 assert_eq!(connection.username.unwrap(), "me");
                 assert_eq!(connection.password.unwrap().expose(), password);
             }
+        }
+    }
+
+    #[test]
+    fn password_that_forms_a_valid_url_is_refused_and_not_printed() {
+        let options = ConnectionOptions::default();
+        for password in ["123/sesame", "123?sesame", "123?a=sesame", "a@sesame/b"] {
+            let url = format!("http://me:{password}@host/write?db=a@b");
+            let error = ServerConnection::of_backend(&url, &options).unwrap_err();
+            let error = error.to_string();
+            assert!(
+                error.contains("%40") && !error.contains("sesame"),
+                "{error}"
+            );
+        }
+        for url in ["http://host/a@b", "http://host:1/a%40b"] {
+            assert_eq!(
+                ServerConnection::of_backend(url, &options).unwrap().url,
+                url
+            );
         }
     }
 
