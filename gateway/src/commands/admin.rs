@@ -198,7 +198,11 @@ impl AdminClient {
 
     /// Adds the flags that can fix a failed connection.
     fn connection_error(&self, error: &NoResponseError) -> String {
-        let cause = error.to_string().replace("set ca_file", "set --ca-file");
+        let mut cause = error.to_string().replace("set ca_file", "set --ca-file");
+        // The client's own advice is about OTLP backends.
+        if let NoResponseError::Connection { advice, .. } = error {
+            cause = cause.replace(*advice, "");
+        }
         let hint = match error {
             NoResponseError::Dial(_) if cause.contains("not valid for name") => {
                 "; set --server-name to a name in the certificate"

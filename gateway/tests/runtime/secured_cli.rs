@@ -158,6 +158,7 @@ async fn each_missing_setting_is_named() {
         let (code, output) = node.run(&command, &[]);
         let (flag, _) = flags.split_once('=').unwrap();
         assert!(code == 1 && output.contains(flag), "{command}: {output}");
+        assert!(!output.contains("gRPC"), "{command}: {output}");
         command = format!("{command} {flags}");
     }
     assert_eq!(node.run(&command, &[]).0, 0);
