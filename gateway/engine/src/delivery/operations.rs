@@ -229,8 +229,14 @@ impl QueueAdmin {
         operation: &QueueOperation,
     ) -> Result<Vec<QueueContents>, QueueOperationError> {
         let mut sources = self.list(selector);
-        sources.retain(|source| exporter_type(&source.destination).is_some());
-        if sources.is_empty() {
+        let is_exporter = |source: &QueueContents| exporter_type(&source.destination).is_some();
+        sources.retain(is_exporter);
+        // A queue without parked data still matches, like an empty one.
+        let whole_queues = QueueSelector {
+            parked: None,
+            ..selector.clone()
+        };
+        if sources.is_empty() && !self.list(&whole_queues).iter().any(is_exporter) {
             return Err(QueueOperationError::NoMatch);
         }
 

@@ -1086,3 +1086,30 @@ fn log_backlog_is_sent_concurrently_only_if_its_timestamps_are_close() {
         }
     });
 }
+
+#[test]
+fn dropping_parked_data_of_a_queue_without_any_changes_nothing() {
+    use crate::delivery::{QueueAdmin, QueueOperation, QueueOperationError, QueueSelector};
+
+    clock::run(async {
+        let rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
+        let submitted = rig
+            .submit_with(BatchContext::default(), "", logs([1]), 1)
+            .await;
+        submitted.unwrap();
+
+        let admin = QueueAdmin::new(&rig.services);
+        let mut selector = QueueSelector {
+            parked: Some(true),
+            ..QueueSelector::default()
+        };
+        let dropped = admin.apply(&selector, &QueueOperation::Drop).await;
+        assert!(dropped.unwrap().is_empty());
+        assert_eq!(admin.list(&QueueSelector::default())[0].stats.items, 1);
+
+        selector.tenant = Some("unknown".to_owned());
+        let dropped = admin.apply(&selector, &QueueOperation::Drop).await;
+        assert!(matches!(dropped, Err(QueueOperationError::NoMatch)));
+        rig.end().await;
+    });
+}
