@@ -59,6 +59,8 @@ impl ClusterNode {
         wal: &wal::Wal,
         storage: &Path,
     ) -> Result<Self, ComponentError> {
+        // Checked before the keys are read, so that a change during the join is not missed.
+        let keys_modified = modified_time(&options.keys).await;
         let transport = EncryptedUdp::new(options.keys.read().await?);
         let joiner = ClusterJoiner {
             seeds: options.seeds,
@@ -90,7 +92,7 @@ impl ClusterNode {
         let cluster = Arc::new(cluster.context("cannot join the cluster")?);
 
         let mut tasks = JoinSet::new();
-        tasks.spawn(renew_keys(options.keys, transport.clone()));
+        tasks.spawn(renew_keys(options.keys, keys_modified, transport.clone()));
 
         let node = Self::alone();
         let service = PeerServer {
@@ -227,17 +229,22 @@ impl ClusterNode {
     }
 }
 
+/// `None` if there is no key file. Reading the keys then reports the cause.
+async fn modified_time(keys: &ClusterKeys) -> Option<SystemTime> {
+    let ClusterKeys::File(path) = keys else {
+        return None;
+    };
+    tokio::fs::metadata(path).await.ok()?.modified().ok()
+}
+
 /// Reloads the key file when it changes. If it is invalid, the current keys remain in use.
-async fn renew_keys(keys: ClusterKeys, transport: EncryptedUdp) {
+async fn renew_keys(keys: ClusterKeys, mut known: Option<SystemTime>, transport: EncryptedUdp) {
     let ClusterKeys::File(path) = &keys else {
         return;
     };
-    let written = || async { tokio::fs::metadata(path).await?.modified() };
-    // The first check always reloads, in case the file changed while the node was joining.
-    let mut known = None;
     loop {
         sleep(KEYS_INTERVAL).await;
-        let present = written().await.ok();
+        let present = modified_time(&keys).await;
         if present == known {
             continue;
         }
