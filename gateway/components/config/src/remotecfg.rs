@@ -44,6 +44,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::revision::Revision;
+pub(crate) use self::snapshot::ID_PREFIX;
 use self::{
     api::RemoteConfigClient,
     cache::{ConfigCache, load_or_create_id},
@@ -199,6 +200,10 @@ impl Component {
             None | Some("") => load_or_create_id(storage)?,
             Some(id) => id.to_owned(),
         };
+        services
+            .remote_graph()
+            .cache_scope()
+            .send_replace(format!("{url}\n{id}"));
         let attributes = self.arguments.all_attributes();
         let identity = CollectorIdentity {
             id,

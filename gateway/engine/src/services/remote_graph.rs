@@ -11,6 +11,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::boxed;
 use crate::error::{ComponentError, ErrorContext};
@@ -56,6 +57,7 @@ struct RemoteGraphState {
     engine: Mutex<Option<Arc<dyn RemoteEngine>>>,
     holders: AtomicUsize,
     is_loaded: AtomicBool,
+    cache_scope: watch::Sender<String>,
     /// Serialises changes.
     changing: tokio::sync::Mutex<()>,
 }
@@ -79,6 +81,11 @@ impl RemoteGraph {
         RemoteGraphHandle {
             shared: self.shared.clone(),
         }
+    }
+
+    /// Identifies the server and the ID for which the remote configuration's modules are cached.
+    pub fn cache_scope(&self) -> &watch::Sender<String> {
+        &self.shared.cache_scope
     }
 
     /// Whether a remote configuration is expected, and has not been loaded yet.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::ModuleSlot;
-use crate::cache_file::CacheFile;
+use crate::{cache_file::CacheFile, remotecfg};
 
 /// Subdirectory of the storage path that holds the cached modules.
 const CACHE_DIRECTORY: &str = "import.http";
@@ -40,7 +40,6 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     held: ModuleSlot,
-    cache: Option<CacheFile>,
     /// The module that the graph runs. An update that it rejects must not replace the cache.
     applied: watch::Sender<ModuleContent>,
     /// Why the cached module is in use, if it is.
@@ -52,16 +51,10 @@ impl graph::Component for Component {
     type Exports = ModuleContent;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let key = format!("{}\n{}", ctx.id(), arguments.source.cache_key());
-        let cache = ctx
-            .services()
-            .storage()
-            .map(|storage| CacheFile::new(&storage.join(CACHE_DIRECTORY), &key));
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
             held: ModuleSlot::new(ctx),
-            cache,
             applied: watch::Sender::new(ModuleContent::default()),
             stale: Mutex::default(),
         })
@@ -80,12 +73,24 @@ impl graph::Component for Component {
             self.held.ctx.report_failure(reason, true);
         }
         let mut applied = self.applied.subscribe();
+        let mut scope = self
+            .held
+            .ctx
+            .services()
+            .remote_graph()
+            .cache_scope()
+            .subscribe();
         self.save_applied().await;
         let mut poll = self.arguments.source.polls();
         loop {
             tokio::select! {
                 biased;
                 Ok(()) = applied.changed() => {
+                    self.save_applied().await;
+                    continue;
+                }
+                // The module keeps running after a reload changes the `url` or `id` of `remotecfg`.
+                Ok(()) = scope.changed() => {
                     self.save_applied().await;
                     continue;
                 }
@@ -151,8 +156,15 @@ impl Component {
         }
     }
 
+    fn cache_file(&self) -> Option<CacheFile> {
+        let ctx = &self.held.ctx;
+        let directory = ctx.services().storage()?.join(CACHE_DIRECTORY);
+        let key = cache_key(ctx, &self.arguments.source.cache_key());
+        Some(CacheFile::new(&directory, &key))
+    }
+
     async fn read_cached(&self) -> Option<ModuleContent> {
-        let text = self.cache.as_ref()?.read().await.unwrap_or_else(|error| {
+        let text = self.cache_file()?.read().await.unwrap_or_else(|error| {
             tracing::warn!(component = %self.held.ctx.id(), "ignoring the cached module: {error}");
             None
         })?;
@@ -167,7 +179,7 @@ impl Component {
             .iter()
             .map(SourceFile::text)
             .collect();
-        if let Some(cache) = &self.cache
+        if let Some(cache) = self.cache_file()
             && let Err(error) = cache.write(text).await
         {
             tracing::warn!(component = %self.held.ctx.id(), "failed to cache the module: {error}");
@@ -175,7 +187,39 @@ impl Component {
     }
 }
 
+/// A server can select a module by the edge's credentials, so each identity has its own cache.
+fn cache_key(ctx: &ComponentContext, request: &str) -> String {
+    let mut key = format!("{}\n{request}", ctx.id());
+    if ctx.id().starts_with(remotecfg::ID_PREFIX) {
+        key.push('\n');
+        key.push_str(&ctx.services().remote_graph().cache_scope().borrow());
+    }
+    key
+}
+
 /// Returns the URL up to its last slash.
 fn folder_of(url: &str) -> &str {
     url.rfind('/').map_or("", |at| &url[..=at])
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+
+    use super::*;
+
+    #[test]
+    fn only_remote_modules_are_cached_per_server_and_id() {
+        for (id, is_shared) in [("import.http.a", true), ("remotecfg/import.http.a", false)] {
+            let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+            let ctx = ComponentContext::alone(id, services);
+            let [one, other, again] = ["one", "other", "one"].map(|scope| {
+                let remote_graph = ctx.services().remote_graph();
+                remote_graph.cache_scope().send_replace(scope.to_owned());
+                cache_key(&ctx, "request")
+            });
+            assert_eq!(one, again);
+            assert_eq!(one == other, is_shared, "{id}");
+        }
+    }
 }

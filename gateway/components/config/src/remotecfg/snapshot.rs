@@ -13,7 +13,7 @@ use engine::{
 use tokio::time::Instant;
 
 /// Starts the IDs of the remote configuration's components.
-pub(super) const ID_PREFIX: &str = "remotecfg/";
+pub(crate) const ID_PREFIX: &str = "remotecfg/";
 
 /// The input of a trial's decision.
 #[derive(Clone, Debug)]
