@@ -14,6 +14,9 @@ const FOLDER: &str = "remotecfg";
 
 const RECORD_EXTENSION: &str = "trial.json";
 
+/// Bounds the search for the earlier attributes of a cache. It covers all subsets of 12 attributes.
+const SUBSETS_MAX: usize = 4096;
+
 /// The file that holds the generated ID.
 const SEED: &str = "corten_seed.json";
 
@@ -96,6 +99,9 @@ pub(super) struct ConfigCache {
     pub(super) config: CacheFile,
     /// Holds the name that `config` had with the last attributes.
     last_name: CacheFile,
+    /// The server's URL and the ID.
+    owner: String,
+    attributes: BTreeMap<String, String>,
 }
 
 impl ConfigCache {
@@ -106,9 +112,12 @@ impl ConfigCache {
         attributes: &BTreeMap<String, String>,
     ) -> Self {
         let directory = storage.join(FOLDER);
+        let owner = format!("{url}\n{id}");
         Self {
-            config: CacheFile::new(&directory, &format!("{url}\n{id}\n{attributes:?}")),
-            last_name: CacheFile::new(&directory, &format!("{url}\n{id}")).with_extension("name"),
+            config: config_file(&directory, &owner, attributes),
+            last_name: CacheFile::new(&directory, &owner).with_extension("name"),
+            owner,
+            attributes: attributes.clone(),
         }
     }
 
@@ -120,21 +129,65 @@ impl ConfigCache {
             .file_name()
             .unwrap_or_default()
             .to_string_lossy();
-        match self.last_name.read().await? {
+        let previous = match self.last_name.read().await? {
             Some(last) if last == name => return Ok(()),
-            Some(last) if u64::from_str_radix(&last, 16).is_ok() => {
-                let previous = CacheFile {
-                    path: self.config.path.with_file_name(last),
-                };
-                previous
-                    .with_extension(RECORD_EXTENSION)
-                    .move_to(&self.record_file())
-                    .await?;
-                previous.move_to(&self.config).await?;
-            }
-            _ => {}
+            Some(last) => is_config_name(&last).then(|| CacheFile {
+                path: self.config.path.with_file_name(last),
+            }),
+            None => self
+                .find_unnamed()
+                .await
+                .context("cannot search for the cached configuration")?,
+        };
+        if let Some(previous) = previous {
+            previous
+                .with_extension(RECORD_EXTENSION)
+                .move_to(&self.record_file())
+                .await?;
+            previous.move_to(&self.config).await?;
         }
         self.last_name.write(name.into_owned()).await
+    }
+
+    /// Finds the cache of a release that does not write `last_name`, if attributes were only added.
+    /// After other changes, its hashed name cannot be distinguished from that of another server or ID.
+    async fn find_unnamed(&self) -> io::Result<Option<CacheFile>> {
+        let directory = self.config.path.with_file_name("");
+        let mut entries = match tokio::fs::read_dir(&directory).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            entries => entries?,
+        };
+        let mut files = Vec::new();
+        while let Some(entry) = entries.next_entry().await? {
+            if entry.path() == self.config.path {
+                return Ok(None);
+            }
+            if is_config_name(&entry.file_name().to_string_lossy()) {
+                files.push((entry.metadata().await?.modified()?, entry.path()));
+            }
+        }
+        // Older files hold outdated configurations.
+        let Some((_, newest)) = files.into_iter().max() else {
+            return Ok(None);
+        };
+
+        // Breadth first, so that the bound only excludes many attributes being added at once.
+        let mut subsets = vec![(self.attributes.clone(), 0_usize)];
+        let mut next = 0;
+        while let Some((subset, kept)) = subsets.get(next).cloned() {
+            let file = config_file(&directory, &self.owner, &subset);
+            if file.path == newest {
+                return Ok(Some(file));
+            }
+            let free = SUBSETS_MAX - subsets.len();
+            for (index, name) in subset.keys().enumerate().skip(kept).take(free) {
+                let mut smaller = subset.clone();
+                smaller.remove(name);
+                subsets.push((smaller, index));
+            }
+            next += 1;
+        }
+        Ok(None)
     }
 
     pub(super) async fn read_record(&self) -> Result<TrialRecord, ComponentError> {
@@ -154,6 +207,14 @@ impl ConfigCache {
     fn record_file(&self) -> CacheFile {
         self.config.with_extension(RECORD_EXTENSION)
     }
+}
+
+fn config_file(directory: &Path, owner: &str, attributes: &BTreeMap<String, String>) -> CacheFile {
+    CacheFile::new(directory, &format!("{owner}\n{attributes:?}"))
+}
+
+fn is_config_name(name: &str) -> bool {
+    u64::from_str_radix(name, 16).is_ok()
 }
 
 #[cfg(test)]
@@ -220,5 +281,24 @@ mod tests {
                 .to_string()
                 .contains("cannot read")
         );
+    }
+
+    #[tokio::test]
+    async fn cache_of_an_earlier_release_survives_added_attributes() {
+        let directory = tempfile::tempdir().unwrap();
+        let released = CacheFile::new(&directory.path().join(FOLDER), "url\nid\n{\"b\": \"1\"}");
+        released.write("good".to_owned()).await.unwrap();
+
+        let attributes =
+            BTreeMap::from(["a", "b", "c"].map(|name| (name.to_owned(), "1".to_owned())));
+        for (url, id, expected) in [
+            ("other", "id", None),
+            ("url", "other", None),
+            ("url", "id", Some("good")),
+        ] {
+            let cache = ConfigCache::new(directory.path(), url, id, &attributes);
+            cache.follow_attributes().await.unwrap();
+            assert_eq!(cache.config.read().await.unwrap().as_deref(), expected);
+        }
     }
 }
