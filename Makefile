@@ -1,5 +1,5 @@
 # make demo            runs a cluster under load, stops a backend, kills a node and verifies that nothing was lost
-# make test            runs the Rust tests, except the long ones of slow-tests and long-tests
+# make test            runs the Rust tests, except the long ones
 # make check           checks formatting, lints, rustdoc and the dependency policy
 # make build           builds the optimised binary, target/release/corten
 # make run             runs the gateway with its default configuration
@@ -7,6 +7,7 @@
 # make e2e SUITE=name  runs a suite from docs/contributing/test-suites.md; without SUITE, lists them
 # make bench           measures throughput, CPU and latency; PEERS=DIR compares with the binaries there
 # make package         builds the packages and the image in target/package; CORTEN=PATH packages that binary
+# make release-check   runs the suites that a release needs; PART=name runs one part of .ci/suites
 # make help            prints this list
 #
 # demo, test and the tests against real software use the dev profile, which builds in half the time, unless
@@ -29,9 +30,10 @@ PROFILE ?= dev
 OPTIMISED := $(PROFILE:dev=release)
 WORKSPACE := --workspace --locked --profile $(PROFILE)
 CORTEN := $(CARGO_TARGET_DIR)/$(OPTIMISED)/corten
-# The binary to test. Defaults to the PROFILE build; override it with: make ui CORTEN=path
+# The binary to test. To use an existing one without a build: make ui CORTEN=path
+TESTED_PROFILE ?= $(PROFILE)
 IS_NAMED := $(filter command line,$(origin CORTEN))
-TESTED := $(if $(IS_NAMED),$(CORTEN),$(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/corten)
+TESTED := $(if $(IS_NAMED),$(CORTEN),$(CARGO_TARGET_DIR)/$(TESTED_PROFILE:dev=debug)/corten)
 DURATION ?= 60s
 # Extra arguments: make demo ARGS=--keep, make kills ARGS="--count 10000 --seed 7"
 ARGS ?=
@@ -47,12 +49,13 @@ LOADTEST := $(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest
 KUBERNETES := $(TOOLS)/kubernetes
 # The recent commits have kafka_log, and order the samples of a cluster.
 RECENT_COMMITS := 60d7fa5b bbe24c16 de656648
-OLD_COMMITS := 681dae0 1abed3ef $(RECENT_COMMITS)
+EARLY_COMMITS := 681dae0 1abed3ef
+OLD_COMMITS := $(EARLY_COMMITS) $(RECENT_COMMITS)
 # Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
 PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 
 .PHONY: demo test check build run docs package help e2e advisories check-minimal fuzz list-faults plain-cargo properties \
-  tested tools aggregation-tools kubernetes-tools $(SUITES)
+  release-build release-check needs tested optimised binaries tools aggregation-tools kubernetes-tools $(SUITES)
 
 # The demo and the quickstart need no Kafka or database client, and no profiler.
 DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features)
@@ -103,7 +106,16 @@ e2e: $(if $(UNKNOWN_SUITES),,$(SUITE))
 	$(if $(UNKNOWN_SUITES),$(error unknown suite "$(UNKNOWN_SUITES)"; run `make e2e` to list the suites))
 	@$(if $(SUITE),:,printf '%s\n' $(sort $(SUITES)))
 
-# Steps of .ci/nightly
+# Everything that the parts of release-check would otherwise compile with Cargo.
+release-build: binaries tools
+	$(CARGO) test $(WORKSPACE) --no-run
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
+	$(if $(IS_NAMED),,gateway/package/portable)
+
+release-check:
+	TESTED_PROFILE=$(OPTIMISED) CORTEN=$(if $(IS_NAMED),$(CORTEN)) .ci/release-check $(PART)
+
+# Scheduled checks
 
 advisories:
 	.ci/lint advisories
@@ -124,15 +136,22 @@ plain-cargo: tools
 
 # Make prints the command, and with it the seed.
 properties: tools
-	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test $(WORKSPACE) --no-fail-fast
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test $(WORKSPACE) --no-fail-fast -- --include-ignored
 
 # Prerequisites
 
-tools:
+needs:
+	@.ci/needs $(filter $(SUITES),$(MAKECMDGOALS) $(SUITE))
+
+tools: needs
 	@bash .ci/tools
 
-tested: tools
-	$(CARGO) build $(WORKSPACE)
+tested: $(if $(IS_NAMED),needs,tools)
+	$(if $(IS_NAMED),,$(CARGO) build --workspace --locked --profile $(TESTED_PROFILE))
+
+optimised: $(if $(IS_NAMED),needs,build)
+
+binaries: optimised $(if $(filter command line,$(origin LOADTEST)),,build)
 
 aggregation-tools:
 	python3 -m venv $(TOOLS)/aggregation
@@ -144,49 +163,49 @@ kubernetes-tools:
 
 # Suites
 
-# Name              Needs    Command
-azure-gcp:          tested ; $(E2E)/azure_gcp/run $(TESTED) $(ARGS)
-backends:           tested ; $(E2E)/backends/run $(TESTED) $(TOOLS) $(ARGS)
-bench:              build  ; $(LOADTEST) $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
-bench-pipelines:    build  ; $(LOADTEST) pipelines --gateway $(CORTEN) $(ARGS)
-clients:            tested ; $(E2E)/clients/run $(TESTED) $(TOOLS)
-counters:           tested ; $(E2E)/prometheus/run $(TESTED) counters
-databases:          tested ; PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/exporters_compare/observability.py $(TESTED)
-discovery:          tested ; $(E2E)/discovery/run $(TESTED) $(TOOLS) $(ARGS)
-edge:               build  ; $(PYTHON) $(E2E)/edge/measure.py $(CORTEN) $(ARGS)
-elastic:            tested ; $(E2E)/prometheus/run $(TESTED) elastic
-handoff-faults:     tested ; $(E2E)/prometheus/run $(TESTED) handoff-faults
-kafka:              tested ; $(E2E)/kafka/run $(TESTED)
-kafka-queues:       tested ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
-kafka-recovery:     tested ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
-kafka-release:      build  ; $(E2E)/kafka/run $(CORTEN)
-kafka-scenarios:    tested ; $(E2E)/kafka/run $(TESTED) scenarios
-long-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS:%=--skip %)
-lost-node:          tested ; $(E2E)/kafka/run-log lost_node $(TESTED)
-memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --include-ignored --nocapture
-memory-limit:       build  ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(ARGS)
-prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)
-sdk:                tested ; $(E2E)/sdk/run $(TESTED)
-sick-node:          tested ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
-slow-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS)
-stores:             tested ; $(E2E)/stores/run $(TESTED) $(TOOLS) $(ARGS)
-syslog:             tested ; $(E2E)/syslog/run $(TESTED)
-tenant-churn:       build  ; $(PYTHON) $(E2E)/tenants/churn.py $(CORTEN) $(ARGS)
-tenant-faults:      build  ; $(LOADTEST) faults tenants --gateway $(CORTEN) $(ARGS)
-tenant-idle:        build  ; $(PYTHON) $(E2E)/tenants/idle.py $(CORTEN) $(ARGS)
-tenants:            build  ; $(LOADTEST) tenants --gateway $(CORTEN) $(ARGS)
-tier-prometheus:    tested ; $(E2E)/prometheus/run $(TESTED) tier
-ui:                 tested ; $(E2E)/ui/run $(TESTED) $(PICTURES)
-upstream-exporters: tested ; $(E2E)/exporters_compare/run-upstream $(TESTED) $(TOOLS) $(ARGS)
-$(FAULTS):          build  ; $(LOADTEST) faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
+# Name              Needs       Command
+azure-gcp:          tested    ; $(E2E)/azure_gcp/run $(TESTED) $(ARGS)
+backends:           tested    ; $(E2E)/backends/run $(TESTED) $(TOOLS) $(ARGS)
+bench:              binaries  ; $(LOADTEST) $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+bench-pipelines:    binaries  ; $(LOADTEST) pipelines --gateway $(CORTEN) $(ARGS)
+clients:            tested    ; $(E2E)/clients/run $(TESTED) $(TOOLS)
+counters:           tested    ; $(E2E)/prometheus/run $(TESTED) counters
+databases:          tested    ; PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/exporters_compare/observability.py $(TESTED)
+discovery:          tested    ; $(E2E)/discovery/run $(TESTED) $(TOOLS) $(ARGS)
+edge:               optimised ; $(PYTHON) $(E2E)/edge/measure.py $(CORTEN) $(ARGS)
+elastic:            tested    ; $(E2E)/prometheus/run $(TESTED) elastic
+handoff-faults:     tested    ; $(E2E)/prometheus/run $(TESTED) handoff-faults
+kafka:              tested    ; $(E2E)/kafka/run $(TESTED)
+kafka-queues:       tested    ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
+kafka-recovery:     tested    ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
+kafka-release:      optimised ; $(E2E)/kafka/run $(CORTEN)
+kafka-scenarios:    tested    ; $(E2E)/kafka/run $(TESTED) scenarios
+long-tests:         tools     ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS:%=--skip %)
+lost-node:          tested    ; $(E2E)/kafka/run-log lost_node $(TESTED)
+memory:             tools     ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --include-ignored --nocapture
+memory-limit:       optimised ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(ARGS)
+prometheus:         tested    ; $(E2E)/prometheus/run $(TESTED)
+sdk:                tested    ; $(E2E)/sdk/run $(TESTED)
+sick-node:          tested    ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
+slow-tests:         tools     ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --ignored $(SLOW_TESTS)
+stores:             tested    ; $(E2E)/stores/run $(TESTED) $(TOOLS) $(ARGS)
+syslog:             tested    ; $(E2E)/syslog/run $(TESTED)
+tenant-churn:       optimised ; $(PYTHON) $(E2E)/tenants/churn.py $(CORTEN) $(ARGS)
+tenant-faults:      binaries  ; $(LOADTEST) faults tenants --gateway $(CORTEN) $(ARGS)
+tenant-idle:        optimised ; $(PYTHON) $(E2E)/tenants/idle.py $(CORTEN) $(ARGS)
+tenants:            binaries  ; $(LOADTEST) tenants --gateway $(CORTEN) $(ARGS)
+tier-prometheus:    tested    ; $(E2E)/prometheus/run $(TESTED) tier
+ui:                 tested    ; $(E2E)/ui/run $(TESTED) $(PICTURES)
+upstream-exporters: tested    ; $(E2E)/exporters_compare/run-upstream $(TESTED) $(TOOLS) $(ARGS)
+$(FAULTS):          binaries  ; $(LOADTEST) faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
 
 aggregation: tested aggregation-tools
 	PYTHONPATH=$(E2E) $(TOOLS)/aggregation/bin/python -B $(E2E)/aggregation/check.py $(TESTED) $(ARGS)
 
-bench-aggregation: build aggregation-tools
+bench-aggregation: optimised aggregation-tools
 	PYTHONPATH=$(E2E) $(TOOLS)/aggregation/bin/python -B $(E2E)/aggregation/benchmark.py $(CORTEN) $(ARGS)
 
-bench-collector: build
+bench-collector: binaries
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
 ifndef BASELINE
@@ -195,12 +214,12 @@ ifndef BASELINE
 endif
 	PATH="$(TOOLS)/$@/bin:$$PATH" python3 -B loadtest/collector/compare.py $(CORTEN) --loadtest $(LOADTEST) $(BASELINE:%=--baseline %) $(ARGS)
 
-bench-hop: build
+bench-hop: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
 	$(TOOLS)/$@/bin/python -B loadtest/collector/hop.py $(CORTEN) $(BASELINE) $(ARGS)
 
-bench-scale-out: build
+bench-scale-out: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
 	$(TOOLS)/$@/bin/python -B loadtest/collector/scale_out.py $(CORTEN) $(BASELINE) $(ARGS)
@@ -222,7 +241,7 @@ alloy-mixin: tested
 	$(if $(MIXIN),,$(error MIXIN is the directory operations/alloy-mixin/rendered of Alloy))
 	$(E2E)/prometheus/run $(TESTED) alloy-mixin $(abspath $(MIXIN)) $(ARGS)
 
-compare: build
+compare: optimised
 	$(if $(PROGRAMS),,$(error PROGRAMS is the directory with alloy, cortex, loki, tempo and pyroscope))
 	$(PYTHON) $(E2E)/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
 
@@ -230,13 +249,13 @@ exporters: tested
 	original=$$(.ci/gotool $(TOOLS) node_exporter github.com/prometheus/node_exporter@v1.10.2); \
 	$(E2E)/exporters_compare/run $(TESTED) $$original
 
-fleet: build
+fleet: optimised
 	CGO_ENABLED=0 go build -C $(E2E)/fleet/client -buildvcs=false -o $(TOOLS)/fleet-client .
-	$(PYTHON) $(E2E)/fleet/check.py $(CORTEN) $(TOOLS)/fleet-client $(ARGS)
+	PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/fleet/check.py $(CORTEN) $(TOOLS)/fleet-client $(ARGS)
 
 kafka-upgrade: tested
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(RECENT_COMMITS))
-	for old in $(abspath $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
+	for old in $(abspath $(or $(filter-out $(addprefix %,$(EARLY_COMMITS)),$(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
 	  $(E2E)/kafka/run-log upgrade $(TESTED) $$old; done
 
 kubernetes: tested $(if $(CHART),,kubernetes-tools)
@@ -245,27 +264,27 @@ kubernetes: tested $(if $(CHART),,kubernetes-tools)
 ordinary-day: tested kubernetes-tools
 	$(E2E)/ordinary_day/run $(TESTED) $(TOOLS) $(ARGS)
 
-package-test: $(if $(IS_NAMED),,tools)
+package-test: $(if $(IS_NAMED),needs,tools)
 	program=$(PACKAGED); $(E2E)/packages/run "$$program"
 
-pod-churn: build kubernetes-tools
+pod-churn: optimised kubernetes-tools
 	$(E2E)/kubernetes/run-churn $(CORTEN) $(TOOLS) $(ARGS)
 
 prometheus3: tested
 	go build -C $(E2E)/prometheus/server -o $(TOOLS)/$@ .
 	$(PYTHON) $(E2E)/prometheus/prometheus3.py $(TESTED) $(TOOLS)/$@
 
-rebalance: build
+rebalance: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r $(E2E)/sdk/python/requirements.txt
-	PYTHONPATH=$(E2E) $(TOOLS)/$@/bin/python -B $(E2E)/edge/rebalance.py $(CORTEN)
+	PATH=$$PATH:/usr/sbin PYTHONPATH=$(E2E) $(TOOLS)/$@/bin/python -B $(E2E)/edge/rebalance.py $(CORTEN)
 
 sampling: tested
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r $(E2E)/sdk/python/requirements.txt
 	$(TOOLS)/$@/bin/python -B $(E2E)/sampling/adaptive.py $(TESTED)
 
-scaling: build
+scaling: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet confluent-kafka==2.16.2
 	PYTHONPATH=$(E2E) $(TOOLS)/$@/bin/python -B $(E2E)/scaling/measure.py $(CORTEN) $(ARGS)

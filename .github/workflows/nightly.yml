@@ -9,21 +9,35 @@ permissions:
   contents: read
 
 jobs:
-  list:
+  build:
     runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
     outputs:
-      shards: ${{ steps.list.outputs.shards }}
+      parts: ${{ steps.list.outputs.parts }}
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+      - uses: actions/cache@v4
+        with:
+          path: target
+          key: nightly-build-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/rocksdb') }}
+      - run: make build && gateway/package/portable
+      # The parts test the binary that the packages contain. An archive keeps the files executable.
+      - run: tar --create --file binaries.tar --directory target portable/corten release/loadtest
+      - uses: actions/upload-artifact@v4
+        with:
+          name: binaries
+          path: binaries.tar
+          retention-days: 3
       - id: list
-        run: echo "shards=$(.ci/nightly --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "parts=[$(.ci/release-check --list | sed 's/.*/"&"/' | paste -sd,)]" >>"$GITHUB_OUTPUT"
 
-  shard:
-    needs: list
+  release-check:
+    needs: build
     strategy:
       fail-fast: false
       matrix:
-        shard: ${{ fromJSON(needs.list.outputs.shards) }}
+        part: ${{ fromJSON(needs.build.outputs.parts) }}
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
@@ -35,12 +49,42 @@ jobs:
           # The upgrade suite builds old commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: .ci/nightly "$SHARD"
+      # Only the tools that take long to compile, because a repository's caches are limited to 10 GB.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            target/rocksdb-*
+            target/tools/backends
+            target/tools/corten-*
+            target/tools/upstream-exporters
+          key: nightly-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Makefile', '.ci/*', 'gateway/tests/e2e/*/build') }}
+      - uses: actions/download-artifact@v5
+        with:
+          name: binaries
+      - run: tar --extract --file binaries.tar
+      - run: make release-check PART="$PART" CORTEN="$PWD/portable/corten" LOADTEST="$PWD/release/loadtest"
+        env:
+          PART: ${{ matrix.part }}
+
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [advisories, check-minimal, fuzz, plain-cargo, properties]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # The tests mount file systems and create network namespaces.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+      - run: .ci/run "$STEP"
         # Below the limit of the job, so that the next step runs after a timeout.
         timeout-minutes: 340
         env:
-          SHARD: ${{ matrix.shard }}
-      - if: failure() && matrix.shard == 'fuzz'
+          STEP: ${{ matrix.target }}
+      - if: failure() && matrix.target == 'fuzz'
         uses: actions/upload-artifact@v4
         with:
           name: fuzz-failures

@@ -9,7 +9,7 @@ runs:
         echo "CARGO_TARGET_DIR=$GITHUB_WORKSPACE/target" >>"$GITHUB_ENV"
         rustup component add clippy rustfmt
         apt-get update -qq
-        apt-get install -y -qq --no-install-recommends default-jdk-headless iproute2 iptables maven python3-venv
+        apt-get install -y -qq --no-install-recommends default-jdk-headless iproute2 iptables maven python3-venv zstd
     - uses: actions/setup-go@v6
       with:
         go-version: stable
