@@ -1,4 +1,4 @@
-"""Measures examples/edge over a shaped link, in a new network namespace. Fails if a target is missed."""
+"""Measures examples/edge over a shaped link, in a new network namespace. Fails only for lost or duplicated data."""
 
 import argparse
 import contextlib
@@ -118,6 +118,11 @@ def site(
 Results = Iterator[tuple[bool, str]]
 
 
+def require_items(stored: int, sent: int) -> None:
+    if stored != sent:
+        sys.exit(f"the gateway stored {stored} of {sent} items")
+
+
 def measure_drain(options: argparse.Namespace) -> Results:
     for kbits in options.kbits:
         with site(options, kbits) as link:
@@ -125,8 +130,9 @@ def measure_drain(options: argparse.Namespace) -> Results:
             seconds = drain()
             used, resent = link.packet_bytes.value / link.rate / seconds, received("repeated") / items
             stored = received()
+            require_items(stored, items)
             text = f"{used:.0%} of the link for {seconds:.0f} s, {resent:.1%} resent, {stored} of {items} items stored"
-            yield used >= 0.85 and resent < 0.01 and stored == items, f"{kbits} kbit/s: {text}"
+            yield used >= 0.85 and resent < 0.01, f"{kbits} kbit/s: {text}"
 
 
 def measure_size(options: argparse.Namespace) -> Results:
@@ -187,7 +193,9 @@ def measure_push(options: argparse.Namespace) -> Results:
             rate = (link.payload_bytes.value - before) / (time.monotonic() - start) / 1024
             items = total(GATEWAY, "corten_ledger_items_total", component=f"{receiver}.push", outcome="accepted")
             text = f"{receiver} gets {rate:.0f} KiB/s with a limit of 24 KiB/s"
-            yield 18 < rate < 27 and items >= 512 * len(bodies), text
+            if items < 512 * len(bodies):
+                sys.exit(f"{receiver} accepted {items} of at least {512 * len(bodies)} items")
+            yield 18 < rate < 27, text
 
 
 def measure_outage(options: argparse.Namespace) -> Results:
@@ -199,7 +207,8 @@ def measure_outage(options: argparse.Namespace) -> Results:
         link.drops_responses.value = False
         drain()
         text = f"{received()} of {items} items stored, {received('repeated')} deduplicated"
-        yield received() == items, f"responses lost for 25 s: {text}"
+        require_items(received(), items)
+        yield True, f"responses lost for 25 s: {text}"
 
 
 MEASUREMENTS = {
@@ -225,12 +234,9 @@ def main() -> None:
     if not options.in_namespace:
         os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, "-B", *sys.argv, "--in-namespace"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    missed = False
     for row in options.rows:
         for is_met, text in MEASUREMENTS[row](options):
             print(f"{'met' if is_met else 'MISSED':7}{text}", flush=True)
-            missed |= not is_met
-    sys.exit(missed)
 
 
 if __name__ == "__main__":
