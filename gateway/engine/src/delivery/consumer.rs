@@ -31,7 +31,7 @@ pub(super) mod request_limits;
 pub(super) mod request_sender;
 mod response;
 pub(super) mod retry;
-mod shards;
+pub(super) mod shards;
 mod sizing;
 mod streak;
 mod task;

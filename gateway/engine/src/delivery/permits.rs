@@ -128,6 +128,13 @@ pub(crate) struct RequestPermit {
     rest_of_turn: Option<(u32, Arc<NextRequest>)>,
 }
 
+impl RequestPermit {
+    /// Removes the permits that [`QueuePermits::try_extend`] has added.
+    pub(crate) fn take_shards(&mut self) -> Vec<OwnedSemaphorePermit> {
+        std::mem::take(&mut self.shards)
+    }
+}
+
 impl Drop for RequestPermit {
     fn drop(&mut self) {
         if let Some((left, next)) = &self.rest_of_turn

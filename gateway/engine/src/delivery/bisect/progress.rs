@@ -25,7 +25,9 @@ use super::{
 use crate::{
     delivery::{
         PayloadFormat,
-        consumer::{request_failure::RequestFailures, retry::RetryableFailure},
+        consumer::{
+            request_failure::RequestFailures, retry::RetryableFailure, shards::ShardTracker,
+        },
     },
     ledger::DEAD_LETTERED,
 };
@@ -36,8 +38,12 @@ pub(crate) struct RequestProgress {
     /// The request's records, ascending. Empty until it is saved for a retry.
     pub(crate) records: Arc<[wal::Position]>,
     pub(crate) failures: RequestFailures,
-    /// The number of permits for the current attempt.
-    pub(crate) shards: usize,
+    /// Set while the current attempt has several permits.
+    pub(crate) shards: Option<Arc<ShardTracker>>,
+    /// The streams that the current attempt omits, because earlier requests have lines of them.
+    pub(crate) held_streams: Vec<u64>,
+    /// Whether only such streams are left, so that it waits without having failed.
+    pub(crate) is_deferred: bool,
     /// When the first attempt was made.
     pub(crate) since: Option<Instant>,
     /// Whether any attempt may have stored something.
@@ -106,6 +112,11 @@ impl RequestProgress {
             .map(|sub| sub.range.clone())
     }
 
+    /// The number of permits that the current attempt holds.
+    pub(crate) fn permits(&self) -> usize {
+        self.shards.as_ref().map_or(1, |shards| shards.permits())
+    }
+
     /// The number of items in the whole request.
     pub(crate) fn request_items(&self) -> u64 {
         self.items
@@ -114,8 +125,8 @@ impl RequestProgress {
     /// Removes the sub-requests to send next: the first, and the halves behind it that can be sent
     /// concurrently with it.
     pub(crate) fn next_wave(&mut self, format: PayloadFormat, limit: usize) -> Vec<SubRequest> {
-        if let Some(order) = self.order.clone().filter(|_| self.shards > 1) {
-            return self.next_shards(&order, limit.min(self.shards));
+        if let Some(order) = self.order.clone().filter(|_| self.shards.is_some()) {
+            return self.next_shards(&order, limit.min(self.permits()));
         }
 
         let mut busy = HashSet::new();

@@ -11,8 +11,9 @@ use super::{
     POLL_INTERVAL, QueueConsumer,
     merged_request::MergedRequest,
     request_builder::{ReadError, RequestBuilder, SendCapacity},
-    request_failure::FailureAction,
+    request_failure::{FailureAction, RequestFailures},
     retry::{RetryState, RetryableFailure},
+    shards::ShardTracker,
     task::{OutgoingRequest, TaskResult},
 };
 use crate::delivery::{bisect::progress::RequestProgress, permits::RequestPermit};
@@ -27,6 +28,9 @@ const FAST_RESPONSE: Duration = Duration::from_millis(10);
 
 /// The delay before the acknowledgements of records that passed others are saved.
 const SAVE_ACKS_DELAY: Duration = Duration::from_millis(100);
+
+/// How long a slow response may delay the other shards of its request, or a rebuild of the window.
+const SLOW_REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Why the send loop ended.
 pub(super) enum DispatchEnd {
@@ -61,6 +65,10 @@ pub(super) struct RequestDispatcher<'a> {
     last_start: Instant,
     is_fast: bool,
     has_unsaved_acks: bool,
+    /// The requests in flight that have shards, by their first record.
+    sharded: Vec<(wal::Position, Arc<ShardTracker>)>,
+    /// When other data stops waiting for the requests in flight.
+    slow_at: Option<Instant>,
     /// Set when no more requests may start. The loop ends once those in flight have finished, so
     /// that none is sent twice.
     end: Option<DispatchEnd>,
@@ -88,6 +96,8 @@ impl<'a> RequestDispatcher<'a> {
             last_start: Instant::now(),
             is_fast: false,
             has_unsaved_acks: false,
+            sharded: Vec::new(),
+            slow_at: None,
             end: None,
         };
 
@@ -109,6 +119,13 @@ impl<'a> RequestDispatcher<'a> {
             if let Some(end) = self.end.take_if(|_| is_idle) {
                 return end;
             }
+
+            if self.sharded.is_empty() && !matches!(self.end, Some(DispatchEnd::Outdated)) {
+                self.slow_at = None;
+            } else if self.slow_at.is_none() {
+                self.slow_at = Some(Instant::now() + SLOW_REQUEST_WAIT);
+            }
+            let slow_at = self.slow_at;
 
             let is_sending = self.end.is_none();
             let wake_at = if consumer.must_wait() {
@@ -142,12 +159,30 @@ impl<'a> RequestDispatcher<'a> {
                     is_draining = true;
                     state.cancel_delays();
                 }
+                () = sleep_until_some(slow_at), if slow_at.is_some() => self.pass_slow_requests(state),
                 built = self.builder.next_request(state, capacity), if may_start => match built {
                     Ok((request, progress, permit)) => self.start(request, progress, permit, state),
                     Err(end) => self.end = Some(end),
                 },
                 () = sleep_until_some(wake_at), if is_sending => {}
             }
+        }
+    }
+
+    /// Releases the delivered shards of the requests in flight, and rebuilds an outdated window.
+    fn pass_slow_requests(&mut self, state: &mut RetryState) {
+        self.slow_at = None;
+        for (first, shards) in &self.sharded {
+            let (permits, streams) = shards.release();
+            self.permits -= permits;
+            self.builder.window.release_streams(*first, &streams);
+        }
+        if matches!(self.end, Some(DispatchEnd::Outdated)) {
+            let queue = &self.consumer.queue;
+            state.retain_pending(queue);
+            self.consumer.sender.health.record_delay(queue.end());
+            self.builder.rewind();
+            self.end = None;
         }
     }
 
@@ -184,7 +219,11 @@ impl<'a> RequestDispatcher<'a> {
         state: &mut RetryState,
     ) {
         let consumer = self.consumer;
-        progress.shards = consumer.acquire_shards(&request, &mut permit, self.permits);
+        progress.shards = consumer.acquire_shards(&request, &progress, &mut permit, self.permits);
+        if let Some(shards) = &progress.shards {
+            self.sharded
+                .push((request.first_position(), shards.clone()));
+        }
         self.last_start = Instant::now();
         let outgoing = OutgoingRequest {
             number: state.streak.record_start(),
@@ -195,7 +234,7 @@ impl<'a> RequestDispatcher<'a> {
             progress,
         };
 
-        self.permits += outgoing.progress.shards;
+        self.permits += outgoing.progress.permits();
         self.plain_bytes += outgoing.request.plain_bytes();
         self.memory_bytes += outgoing.memory_bytes;
         self.in_flight.push(consumer.spawn(outgoing, permit));
@@ -205,10 +244,15 @@ impl<'a> RequestDispatcher<'a> {
     async fn task_ended(&mut self, (mut outgoing, result): TaskResult, state: &mut RetryState) {
         let consumer = self.consumer;
         let now = Instant::now();
-        self.builder.latency = now - outgoing.started;
-        self.builder.response_time = now - self.last_start;
-        self.is_fast = self.builder.response_time < FAST_RESPONSE;
-        self.permits -= outgoing.progress.shards;
+        // If all its streams were held, it shows nothing about the backend.
+        let was_sent = !outgoing.progress.is_deferred
+            || outgoing.progress.pending_items() < outgoing.pending_items;
+        if was_sent {
+            self.builder.latency = now - outgoing.started;
+            self.builder.response_time = now - self.last_start;
+            self.is_fast = self.builder.response_time < FAST_RESPONSE;
+        }
+        self.permits -= outgoing.progress.permits();
         self.plain_bytes -= outgoing.request.plain_bytes();
         self.memory_bytes -= outgoing.memory_bytes;
         if outgoing.progress.reached_backend {
@@ -217,6 +261,14 @@ impl<'a> RequestDispatcher<'a> {
 
         let first = outgoing.request.first_position();
         state.forget(first);
+        if outgoing.progress.shards.take().is_some() {
+            self.sharded.retain(|(other, _)| *other != first);
+        }
+        let has_place = self.builder.window.end_attempt(first);
+        if !has_place && (result.is_err() || outgoing.progress.is_deferred) {
+            // The reader may have skipped its records.
+            self.end.get_or_insert(DispatchEnd::Outdated);
+        }
         if let Err(failure) = result {
             let is_alone = self.in_flight.is_empty();
             let action = consumer.handle_request_failure(state, &mut outgoing, &failure, is_alone);
@@ -233,16 +285,22 @@ impl<'a> RequestDispatcher<'a> {
                 .boxed()
                 .await;
         } else {
-            consumer.report_success(state);
-            consumer.update_evidence(state, &mut outgoing);
+            if was_sent {
+                consumer.report_success(state);
+                consumer.update_evidence(state, &mut outgoing);
+            }
+            if outgoing.progress.is_deferred {
+                outgoing.progress.records = outgoing.request.record_positions();
+                outgoing.progress.failures = RequestFailures::default();
+                self.builder.window.delay_next_pass(self.builder.latency);
+                return self.save_for_retry(outgoing, state);
+            }
             consumer.acknowledge(&outgoing.request, &outgoing.progress);
         }
 
         let window = &mut self.builder.window;
         window.complete(first);
-        self.has_unsaved_acks |= window
-            .oldest()
-            .is_some_and(|oldest| oldest < outgoing.request.last());
+        self.has_unsaved_acks |= window.has_older(outgoing.request.last());
     }
 
     fn save_for_retry(&mut self, outgoing: OutgoingRequest, state: &mut RetryState) {
@@ -258,7 +316,7 @@ impl<'a> RequestDispatcher<'a> {
             return;
         }
         if self.end.is_none() {
-            self.builder.window.fail(&request);
+            self.builder.window.put_back(&request, &progress);
         }
         state.save(request.first_position(), progress);
     }

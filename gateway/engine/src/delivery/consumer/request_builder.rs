@@ -93,6 +93,14 @@ impl<'a> RequestBuilder<'a> {
         }
     }
 
+    /// Continues at the oldest pending record, and keeps only the requests in flight.
+    pub(super) fn rewind(&mut self) {
+        self.window.keep_in_flight();
+        self.next = None;
+        self.restoring = None;
+        self.reader.rewind();
+    }
+
     /// Waits for a request that may be sent, and for its permit. `capacity` is `None` if the queue
     /// has no request in flight. Cancel safe.
     pub(super) async fn next_request(
@@ -135,7 +143,7 @@ impl<'a> RequestBuilder<'a> {
         self.is_rereading = false;
         self.due = Instant::now() + consumer.merge_interval();
         let request = self.window.start(index).ok_or(DispatchEnd::Outdated)?;
-        let progress = match state.saved(request.first_position()) {
+        let mut progress = match state.saved(request.first_position()) {
             Some(saved) if saved.request_items() == request.items() => saved.clone(),
             // Records were evicted from it, so the saved ranges no longer apply.
             Some(saved) if saved.reached_backend => {
@@ -146,6 +154,7 @@ impl<'a> RequestBuilder<'a> {
                 consumer.sender.plan(&request, initial)
             }
         };
+        progress.held_streams = self.window.held_streams(index);
         Ok((request, progress, permit))
     }
 
@@ -207,7 +216,10 @@ impl<'a> RequestBuilder<'a> {
 
             self.is_blocked = scan.is_blocked;
             let mut may_read = !scan.is_barred
-                && (!scan.is_blocked || self.latency >= SLOW_RESPONSE || self.window.has_failed());
+                && (!scan.is_blocked
+                    || self.latency >= SLOW_RESPONSE
+                    || self.window.has_failed()
+                    || self.window.has_lagging());
             if may_read && !self.limits.has_space(&self.window) {
                 if self.window.close_oldest_batch() {
                     continue;

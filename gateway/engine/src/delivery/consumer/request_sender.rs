@@ -13,7 +13,7 @@ use super::{
 use crate::{
     batch::{Codec, CodecError, OtlpFrame, QueueKey},
     delivery::{
-        Destination, ExportRequest, Uplink,
+        DeliveryVerdict, Destination, ExportRequest, Uplink,
         bisect::{
             budget::HalvingBudget,
             progress::RequestProgress,
@@ -100,7 +100,15 @@ impl RequestSender {
         sub: &SubRequest,
     ) -> AttemptResult {
         match self.body(request, progress, sub).await {
-            Ok(Ok(body)) => AttemptResult::Sent(self.transmit(request, body, sub).await),
+            Ok(Ok(body)) => {
+                let response = self.transmit(request, body, sub).await;
+                if let Some(shards) = &progress.shards
+                    && response.verdict == DeliveryVerdict::Delivered
+                {
+                    shards.record_delivered(progress, sub);
+                }
+                AttemptResult::Sent(response)
+            }
             Ok(Err(boundaries)) => AttemptResult::TooLarge(boundaries),
             Err(error) => AttemptResult::Unreadable(error),
         }

@@ -209,8 +209,12 @@ impl RetryState {
         self.saved.get(&first)
     }
 
+    /// The number of requests that wait for a retry.
     pub(super) fn saved_requests(&self) -> usize {
-        self.saved.len()
+        self.saved
+            .values()
+            .filter(|progress| !progress.is_deferred)
+            .count()
     }
 
     pub(super) fn forget(&mut self, first: wal::Position) {

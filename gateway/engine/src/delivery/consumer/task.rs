@@ -10,7 +10,7 @@ use super::{
     QueueConsumer,
     merged_request::{MergedRequest, interrupted},
     retry::RetryableFailure,
-    shards::split_by_stream,
+    shards::{split_by_stream, take_held_lines},
 };
 use crate::delivery::{
     bisect::progress::{REQUEUED, RequestProgress},
@@ -68,21 +68,30 @@ impl QueueConsumer {
         let sender = &self.sender;
         if progress.records.is_empty() {
             request.split_off_late_samples(progress);
-            if progress.shards > 1 {
-                split_by_stream(request, progress);
-            }
+        }
+        let held = take_held_lines(request, progress);
+        let is_unsent = std::mem::take(&mut progress.is_deferred) || progress.records.is_empty();
+        if is_unsent && progress.shards.is_some() {
+            split_by_stream(request, progress);
         }
         progress.since.get_or_insert_with(Instant::now);
         self.divert_held_origins(request, progress);
 
         let sent = sender.send(request, progress).boxed().await;
         drop(permit);
+        let has_held = !held.is_empty();
+        for sub in held {
+            progress.put_back(sub);
+        }
 
         if !progress.parking().is_empty() {
             self.commit_parked(request, progress).boxed().await?;
         }
         sent?;
-        self.write_dead_letters(request, progress).await;
+        progress.is_deferred = has_held;
+        if !has_held {
+            self.write_dead_letters(request, progress).await;
+        }
         Ok(())
     }
 

@@ -4,8 +4,10 @@
 //! A request waits only for earlier ones, so the first can always be sent.
 
 mod blockers;
+mod lagging;
 pub(super) mod limits;
 mod merging;
+mod rebuild;
 
 use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
 
@@ -14,7 +16,7 @@ use tokio::time::Instant;
 
 pub(super) use self::merging::OpenBatch;
 use super::{QueueConsumer, merged_request::MergedRequest, order::OrderKeys, retry::RetryState};
-use crate::delivery::{PayloadFormat, order::RecordOrder};
+use crate::delivery::{PayloadFormat, bisect::progress::RequestProgress, order::RecordOrder};
 
 pub(super) struct RequestWindow<'a> {
     consumer: &'a QueueConsumer,
@@ -24,7 +26,13 @@ pub(super) struct RequestWindow<'a> {
     holders: HashMap<u64, wal::Position>,
     /// Whether `holders` covers all records.
     is_indexed: bool,
-    records_read: u64,
+    read: wal::Counts,
+    /// The requests in flight that the reader has not reached again since a [rebuild], oldest first.
+    carried: VecDeque<WindowRequest>,
+    /// The last record that was in flight at that rebuild.
+    last_carried: Option<wal::Position>,
+    /// Until then, only complete requests pass [lagging] streams.
+    next_pass: Option<Instant>,
 }
 
 struct WindowRequest {
@@ -36,21 +44,24 @@ struct WindowRequest {
     epoch: u64,
     /// Its size in the WAL.
     size: wal::Counts,
-    records_read_before: u64,
+    read_before: wal::Counts,
     keys: OrderKeys,
-    hashes: u64,
+    /// Its series or streams that are indexed, except those known to be delivered.
+    hashes: Vec<u64>,
     /// The earlier requests that it directly follows in a series or stream, or would make too old.
     blockers: Vec<wal::Position>,
     has_failed: bool,
     /// Whether it must stay behind a failed request, directly or through others.
     is_held: bool,
+    /// Whether only some of its streams are left.
+    is_lagging: bool,
 }
 
 pub(super) enum WindowBody {
     Loaded(Box<MergedRequest>),
     /// These records must be read again.
     Unloaded(Arc<[wal::Position]>),
-    InFlight,
+    InFlight(Arc<[wal::Position]>),
 }
 
 /// The request to send next, or why there is none.
@@ -68,7 +79,7 @@ pub(super) struct WindowScan {
 
 impl WindowRequest {
     fn is_in_flight(&self) -> bool {
-        matches!(self.body, WindowBody::InFlight)
+        matches!(self.body, WindowBody::InFlight(_))
     }
 }
 
@@ -86,7 +97,10 @@ impl<'a> RequestWindow<'a> {
             requests: VecDeque::new(),
             holders: HashMap::new(),
             is_indexed: true,
-            records_read: 0,
+            read: wal::Counts::default(),
+            carried: VecDeque::new(),
+            last_carried: None,
+            next_pass: None,
         }
     }
 
@@ -94,12 +108,15 @@ impl<'a> RequestWindow<'a> {
         find_request(&self.requests, first)
     }
 
-    /// Returns a record, unless it entered the window with an earlier record of its failed request.
+    /// Returns a record, unless it is in flight or entered the window with its failed request.
     pub(super) fn unless_restored(
         &self,
         entry: wal::Entry,
         state: &RetryState,
     ) -> Option<wal::Entry> {
+        if self.is_carried(entry.position) {
+            return None;
+        }
         let first = state.request_start(entry.position);
         first
             .and_then(|first| self.index_of(first))
@@ -107,8 +124,10 @@ impl<'a> RequestWindow<'a> {
             .then_some(entry)
     }
 
-    pub(super) fn oldest(&self) -> Option<wal::Position> {
-        Some(self.requests.front()?.first)
+    /// Whether an earlier record than this one may be pending.
+    pub(super) fn has_older(&self, record: wal::Position) -> bool {
+        let oldest = self.requests.front();
+        self.last_carried >= Some(record) || oldest.is_some_and(|oldest| oldest.first < record)
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -122,6 +141,7 @@ impl<'a> RequestWindow<'a> {
         batch: Option<OpenBatch>,
         has_failed: bool,
     ) {
+        self.readmit_before(request.first_position());
         let epoch = request.first().stamp.epoch;
         if self
             .requests
@@ -143,14 +163,15 @@ impl<'a> RequestWindow<'a> {
             batch,
             epoch,
             size,
-            records_read_before: self.records_read,
+            read_before: self.read,
             keys,
-            hashes: 0,
+            hashes: Vec::new(),
             blockers: Vec::new(),
             has_failed,
             is_held: false,
+            is_lagging: false,
         });
-        self.records_read += size.records;
+        self.read += size;
         self.is_indexed = false;
         self.close_if_full(self.requests.len() - 1);
     }
@@ -236,7 +257,7 @@ impl<'a> RequestWindow<'a> {
                 }
 
                 let request = &self.requests[index];
-                if !request.blockers.is_empty() {
+                if !request.blockers.is_empty() && !self.may_pass_lagging(index, state, &mut scan) {
                     scan.is_blocked |= is_complete;
                     if is_complete && request.is_held {
                         self.unload(index);
@@ -279,17 +300,22 @@ impl<'a> RequestWindow<'a> {
 
         let request = &mut self.requests[index];
         request.batch = None;
-        match std::mem::replace(&mut request.body, WindowBody::InFlight) {
+        let WindowBody::Loaded(body) = &request.body else {
+            return None;
+        };
+        let in_flight = WindowBody::InFlight(body.record_positions());
+        match std::mem::replace(&mut request.body, in_flight) {
             WindowBody::Loaded(request) => Some(*request),
-            WindowBody::Unloaded(_) | WindowBody::InFlight => None,
+            WindowBody::Unloaded(_) | WindowBody::InFlight(_) => None,
         }
     }
 
-    /// Keeps the place of a request that will be retried.
-    pub(super) fn fail(&mut self, request: &MergedRequest) {
+    /// Keeps the place of a request that has failed or was deferred.
+    pub(super) fn put_back(&mut self, request: &MergedRequest, progress: &RequestProgress) {
         if let Some(index) = self.index_of(request.first_position()) {
-            self.requests[index].has_failed = true;
+            self.requests[index].has_failed = !progress.is_deferred;
             self.set_unloaded(index, request.record_positions());
+            self.keep_pending_streams(index, request, progress);
             self.update_held();
         }
     }
@@ -309,10 +335,17 @@ impl<'a> RequestWindow<'a> {
         for request in &mut self.requests {
             request.blockers.retain(|blocker| *blocker != first);
         }
-        if completed.has_failed {
+        if !completed.blockers.is_empty() {
+            // Its followers relied on it to stay behind those.
+            self.reindex();
+        } else if completed.has_failed {
             self.update_held();
         }
-        if self.requests.iter().all(|request| request.hashes == 0) {
+        if self
+            .requests
+            .iter()
+            .all(|request| request.hashes.is_empty())
+        {
             self.holders = HashMap::new();
         }
     }

@@ -26,6 +26,10 @@ struct SlowBackend {
 struct SlowBackendState {
     /// Each of these fails one request that has the item.
     failures: Vec<u64>,
+    /// The request that has this item takes `RETRY_AFTER` longer, and then succeeds or fails.
+    slow_item: Option<u64>,
+    /// Requests with more items are rate-limited for a second.
+    burst: Option<usize>,
     is_down: bool,
     attempts: usize,
     stored: Vec<Vec<u64>>,
@@ -72,6 +76,14 @@ impl Destination for SlowBackend {
                 state.in_flight_max = state.in_flight_max.max(state.in_flight);
                 state.bytes_max = state.bytes_max.max(request.frame.plain_length);
             }
+            let slow_item = self
+                .state
+                .lock()
+                .slow_item
+                .take_if(|item| items.contains(item));
+            if slow_item.is_some() {
+                sleep(RETRY_AFTER).await;
+            }
             sleep(SECOND / 10).await;
 
             let mut state = self.state.lock();
@@ -88,6 +100,9 @@ impl Destination for SlowBackend {
                     Some(RETRY_AFTER),
                     "overloaded",
                 );
+            }
+            if state.burst.is_some_and(|burst| items.len() > burst) {
+                return DeliveryVerdict::retry(RetryCause::Busy, Some(SECOND), "rate limit");
             }
             if state.is_down {
                 return busy_verdict();
@@ -153,8 +168,16 @@ impl DispatchFixture {
 
     /// Queues one record for each header value, origin and item.
     async fn append(&self, records: impl IntoIterator<Item = (u64, u64, u64)>) {
-        let append = |(header, origin, item): (u64, u64, u64)| {
-            let bytes = encode_item(self.backend.format, origin, item);
+        let format = self.backend.format;
+        let bodies = records
+            .into_iter()
+            .map(|(header, origin, item)| (header, encode_item(format, origin, item), 1));
+        self.append_bodies(bodies).await;
+    }
+
+    /// Queues one record for each header value, body and number of items.
+    async fn append_bodies(&self, records: impl IntoIterator<Item = (u64, Bytes, u64)>) {
+        let append = |(header, bytes, items): (u64, Bytes, u64)| {
             let frame = OtlpFrame {
                 codec: Codec::Identity,
                 plain_length: bytes.len() as u64,
@@ -163,7 +186,7 @@ impl DispatchFixture {
             let metadata = RequestMetadata::new([("x-api-key".to_owned(), header.to_string())]);
             wal::Append {
                 queues: (&self.queue).into(),
-                record: record::encode(&frame, 1, &metadata, &BatchContext::default()),
+                record: record::encode(&frame, items, &metadata, &BatchContext::default()),
             }
         };
         let appends: Vec<_> = records.into_iter().map(append).collect();
@@ -405,5 +428,71 @@ fn loki_backlog_uses_its_shards_and_keeps_streams_in_order() {
             assert!(state.bytes_max <= 1000);
             assert_complete_and_ordered(&state, 1600, |item| item % 16);
         }
+    });
+}
+
+#[test]
+fn failed_or_slow_shard_delays_only_its_own_streams() {
+    clock::run(async {
+        for (failures, slow_item) in [(&[1][..], None), (&[], Some(1)), (&[1], Some(1))] {
+            let mut settings = batching(8, 10_000);
+            let queue = settings.queue.as_mut().unwrap();
+            queue.merge_bytes_max = 200;
+            queue.request_bytes_max = Some(200);
+            let format = PayloadFormat::Loki;
+            let fixture = DispatchFixture::start(format, settings, failures);
+            fixture.backend.state.lock().slow_item = slow_item;
+            // Every record has a line of every stream, and needs at least three shards.
+            for step in 0..5_u64 {
+                let items = 16 * step + 1..=16 * step + 16;
+                let lines = Vec::from_iter(items.map(|item| encode_item(format, item % 16, item)));
+                fixture.append_bodies([(0, format.merge(&lines), 16)]).await;
+                sleep(SECOND).await;
+            }
+
+            let stored = fixture.stored();
+            assert!(stored.len() >= 50, "{stored:?}");
+            assert!(stored.iter().all(|item| item % 16 != 1), "{stored:?}");
+            assert_complete_and_ordered(&fixture.finish().await, 80, |item| item % 16);
+        }
+    });
+}
+
+#[test]
+fn rate_limited_backlog_is_dissolved_while_another_request_hangs() {
+    clock::run(async {
+        for failures in [&[][..], &[1]] {
+            let fixture = DispatchFixture::start(PayloadFormat::Loki, settings(), failures);
+            fixture.backend.state.lock().slow_item = Some(1);
+            fixture.backend.state.lock().burst = Some(1);
+            fixture.append([(0, 0, 1)]).await;
+            sleep(SECOND / 2).await;
+            fixture.append([(0, 1, 2), (0, 1, 3), (1, 0, 4)]).await;
+            sleep(6 * SECOND).await;
+
+            assert_eq!(fixture.stored(), [2, 3]);
+            assert_eq!(fixture.finish().await.stored.concat(), [2, 3, 1, 4]);
+        }
+    });
+}
+
+#[test]
+fn data_that_passes_a_failed_request_is_limited_by_the_byte_budget() {
+    clock::run(async {
+        let mut settings = batching(10, 10_000);
+        settings.queue.as_mut().unwrap().budget.bytes = Some(1 << 20);
+        let fixture = DispatchFixture::start(LOGS, settings, &[1]);
+        fixture.append([(0, 0, 1)]).await;
+        sleep(SECOND).await;
+
+        let body = logs(vec![2 * NANOSECONDS; 10_000]);
+        let passing = (1_usize << 20) / body.len() + 1;
+        for _ in 0..=passing {
+            fixture.append_bodies([(0, body.clone(), 10_000)]).await;
+            sleep(SECOND / 4).await;
+        }
+        assert_eq!(fixture.stored().len(), passing * 10_000);
+        let stored = fixture.finish().await.stored.concat();
+        assert_eq!(stored.len(), (passing + 1) * 10_000 + 1);
     });
 }

@@ -39,7 +39,22 @@ impl RequestWindow<'_> {
                 self.add_blocker(index, earlier);
             }
         }
-        self.requests[index].hashes += hashes.len() as u64;
+        self.requests[index].hashes.extend_from_slice(hashes);
+    }
+
+    /// Finds all blockers again, after series or streams have left or entered the index.
+    pub(super) fn reindex(&mut self) {
+        self.holders.clear();
+        for index in 0..self.requests.len() {
+            let request = &mut self.requests[index];
+            request.blockers.clear();
+            request.is_held = false;
+            let mut hashes = std::mem::take(&mut request.hashes);
+            if self.format.is_ordered() {
+                hashes.extend(request.keys.take_hashes());
+            }
+            self.add_hashes(index, &hashes);
+        }
     }
 
     fn add_blocker(&mut self, index: usize, earlier: usize) {

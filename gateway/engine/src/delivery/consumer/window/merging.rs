@@ -85,6 +85,7 @@ impl RequestWindow<'_> {
         entry: &wal::Entry,
         state: &RetryState,
     ) -> bool {
+        self.readmit_before(entry.position);
         if self.open_batches() == 0 {
             return false;
         }
@@ -123,7 +124,8 @@ impl RequestWindow<'_> {
         let WindowBody::Loaded(body) = &mut request.body else {
             return false;
         };
-        request.size += record_size(&candidate.record);
+        let size = record_size(&candidate.record);
+        request.size += size;
         if let Some(hashes) = hashes {
             request.keys.push_hashed(&candidate.record.frame);
             body.add(candidate);
@@ -133,7 +135,7 @@ impl RequestWindow<'_> {
             body.add(candidate);
             self.is_indexed = false;
         }
-        self.records_read += 1;
+        self.read += size;
         self.close_if_full(index);
         true
     }
