@@ -70,7 +70,7 @@ impl RequestSender {
         let input = DecisionInput {
             items: sub.items(),
             adds_duplicates: self.payload_format.adds_duplicates(),
-            may_park: self.may_park(&failure, request),
+            may_park: self.may_park(&failure, request, &sub),
         };
         match decide(verdict, input) {
             SubRequestAction::Deliver => {}
@@ -218,12 +218,28 @@ impl RequestSender {
     }
 
     /// Whether data with this failure is worth separating from the rest of its queue.
-    fn may_park(&self, failure: &RetryableFailure, request: &MergedRequest) -> bool {
+    fn may_park(
+        &self,
+        failure: &RetryableFailure,
+        request: &MergedRequest,
+        sub: &SubRequest,
+    ) -> bool {
         let is_parked = self.slot.location.is_parked();
+        let is_first_delay = failure.requested_delay().is_some()
+            && failure.cause.patience().is_none()
+            && sub.retries == 0
+            && !sub.is_half;
         match failure.cause {
             cause if self.parks_without_probe(cause) => true,
             // It leaves the queue when its patience runs out.
             cause if cause.patience().is_some() && is_parked => false,
+            // Halves are sent at once, which the failures of other data do not justify.
+            _ if is_first_delay
+                && !is_parked
+                && !self.health.was_probed_after(request.first_position()) =>
+            {
+                false
+            }
             _ => {
                 failure.scope != FailureScope::Backend
                     && self.health.is_partly_failing(request.first_position())

@@ -496,3 +496,25 @@ fn data_that_passes_a_failed_request_is_limited_by_the_byte_budget() {
         assert_eq!(stored.len(), (passing + 1) * 10_000 + 1);
     });
 }
+
+#[test]
+fn retry_after_is_honoured_while_other_data_is_parked() {
+    clock::run(async {
+        let mut failures = vec![1; 8];
+        failures.push(100);
+        let fixture = DispatchFixture::start(PayloadFormat::Loki, batching(10, 2), &failures);
+        fixture.append([(0, 0, 1)]).await;
+        for step in 1..=50 {
+            sleep(SECOND).await;
+            fixture
+                .append([(0, 1, 2 * step), (0, 1, 2 * step + 1)])
+                .await;
+        }
+        // The first line has left this queue without being stored, so it is parked.
+        assert_eq!(fixture.queue.pending_records(), 2);
+        assert!(!fixture.stored().contains(&1));
+
+        until("all lines are stored", || fixture.stored().len() == 101).await;
+        assert_complete_and_ordered(&fixture.finish().await, 101, |item| item.min(2));
+    });
+}
