@@ -5,7 +5,8 @@
 //! their two sizes. It stores nothing, so restarts, evictions and replays need no special handling.
 //!
 //! It measures again only after new records could have used half of the free space. A large queue
-//! that keeps up is therefore hardly ever read.
+//! that keeps up is therefore hardly ever read. A full queue is measured again after a fixed
+//! fraction of its size has been offered.
 
 use std::{
     collections::BTreeMap,
@@ -32,6 +33,9 @@ const WAL_HEADER_BYTES: usize = 72;
 /// The number of ranges in which a full queue is remembered.
 const RANGES: f64 = 256.0;
 
+/// The fraction of its size that a full queue is offered between two measurements.
+const FULL_SLACK: f64 = 1.0 / 64.0;
+
 /// Keeps a sum of fractions from being rounded down by a whole record.
 const ROUNDING_MARGIN: f64 = 1e-6;
 
@@ -48,6 +52,10 @@ pub(super) struct CapacityMeter {
 struct MeterState {
     /// The data that may be staged before the next measurement, in the unit of the WAL.
     credit: u64,
+    /// The data that may be offered once the credit is used up, in the unit of the configuration.
+    slack: f64,
+    /// The average counted size of one unit of the WAL.
+    unit_weight: f64,
     /// The weight of the last record that caused a measurement. It stands for those that are staged
     /// but not committed yet.
     newest: (MeteredSize, f64),
@@ -120,8 +128,27 @@ impl CapacityMeter {
             Some(rest) => state.credit = rest,
             // Concurrent requests share one measurement.
             None if self.measurements.load(Ordering::Relaxed) > arrived_at => {}
-            None => self.update(state, pair, Some(record.clone())).await,
+            None => {
+                state.slack -= self.slack_cost(record, state.unit_weight);
+                if state.slack <= 0.0 {
+                    self.update(state, pair, Some(record.clone())).await;
+                }
+            }
         }
+    }
+
+    /// An upper bound of a record's counted size that needs no decompression. Until the next
+    /// measurement, the WAL counts a small record as an average one.
+    fn slack_cost(&self, record: &wal::Record, unit_weight: f64) -> f64 {
+        match self.settings.size {
+            QueueSize::Requests(_) => self.weigh(record).0.counted.max(unit_weight),
+            _ => self.stored_size(record) as f64,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn measurements(&self) -> u64 {
+        self.measurements.load(Ordering::Relaxed)
     }
 
     async fn update(
@@ -199,10 +226,18 @@ impl CapacityMeter {
         });
 
         state.credit = 0;
+        state.slack = 0.0;
         if incoming.is_some() {
             self.measurements.fetch_add(1, Ordering::Relaxed);
             if read_budget > 0 {
-                state.credit = ((capacity - pending / ratio) / 2.0) as u64;
+                let free = capacity - pending / ratio;
+                state.credit = (free / 2.0) as u64;
+                state.unit_weight = ratio.recip();
+                state.slack = if free < -ROUNDING_MARGIN {
+                    capacity * FULL_SLACK
+                } else {
+                    (free / 2.0).fract()
+                };
             }
         }
     }

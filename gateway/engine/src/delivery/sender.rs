@@ -326,7 +326,7 @@ impl QueueSender {
     }
 
     /// The queues of a signal and a tenant, which are opened on first use.
-    async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
+    pub(super) async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
         self.pair_of(self.name(), key).await
     }
 

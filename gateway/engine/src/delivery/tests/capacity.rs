@@ -190,3 +190,21 @@ fn loki_capacity_counts_only_lines_and_metadata() {
         rig.end().await;
     });
 }
+
+#[test]
+fn full_queue_is_not_measured_for_every_request() {
+    clock::run(async {
+        let rig = stopped(sized(QueueSize::Requests(32)));
+        assert_eq!(offer(&rig, "", BATCH, 330, 1).await, 320 + 9);
+        let key = QueueKey {
+            signal: crate::batch::Signal::Logs,
+            tenant: Tenant::default(),
+        };
+        let meter = rig.sender.pair(&key).await.unwrap().meter.clone().unwrap();
+
+        let before = meter.measurements();
+        assert_eq!(offer(&rig, "", BATCH, 100, 1).await, 0);
+        assert!((1..=20).contains(&(meter.measurements() - before)));
+        rig.end().await;
+    });
+}
