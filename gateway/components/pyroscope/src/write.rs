@@ -213,6 +213,10 @@ mod tests {
     fn rejects_invalid_arguments_by_name() {
         for (text, argument) in [
             (
+                "endpoint {\n url = \"http://a\"\n default_tenant = \"a/b\"\n}",
+                "default_tenant",
+            ),
+            (
                 "endpoint {\n url = \"http://a\"\n headers = {\"a b\" = \"c\"}\n}",
                 "headers",
             ),

@@ -8,7 +8,7 @@ use engine::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
     },
     graph::ComponentError,
-    net::{body::media_type, tenant::TENANT_HEADER},
+    net::body::media_type,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header, uri::PathAndQuery};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -55,13 +55,10 @@ impl PyroscopeBackend {
         endpoint: &PushEndpoint,
         metrics: WriteMetrics,
     ) -> Result<Self, ComponentError> {
-        let headers = endpoint.headers.keys();
-        let private = endpoint.client.header_names();
-        let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
             pusher: PushClient::new(endpoint)?,
             uplink: endpoint.link.uplink(),
-            names_tenant: headers.chain(private).any(is_tenant),
+            names_tenant: endpoint.names_tenant(),
             retries_429: endpoint.retry_on_http_429,
             metrics,
         })

@@ -32,6 +32,10 @@ pub struct PushEndpoint {
     pub url: String,
     #[squash]
     pub client: HttpClientArguments,
+    /// The tenant to send as `X-Scope-OrgID` with data that has none, including data that is
+    /// already queued. A configured header of that name takes precedence. Specific to Corten.
+    #[attr(default)]
+    pub default_tenant: String,
     /// Additional headers to send with every request.
     #[attr(default)]
     pub headers: BTreeMap<String, String>,
@@ -86,6 +90,7 @@ pub enum HeaderError {
 
 impl PushEndpoint {
     fn check(&self) -> Result<(), ArgumentError> {
+        default_tenant_header(&self.default_tenant)?;
         self.header_map()
             .map_err(|message| ArgumentError::new("headers", message))?;
         for (argument, time) in [
@@ -171,6 +176,12 @@ impl PushEndpoint {
         Ok(headers)
     }
 
+    /// Whether `headers` or `http_headers` sets the tenant header.
+    pub fn names_tenant(&self) -> bool {
+        let mut names = self.headers.keys().chain(self.client.header_names());
+        names.any(|name| name.eq_ignore_ascii_case(TENANT_HEADER.as_str()))
+    }
+
     /// Returns the retry policy.
     pub fn retry(&self) -> RetryPolicy {
         RetryPolicy {
@@ -205,6 +216,19 @@ impl PushEndpoint {
     }
 }
 
+/// Converts a `default_tenant` argument to a header value, or to `None` if it is empty.
+///
+/// # Errors
+/// Fails if it is not a valid tenant name.
+pub fn default_tenant_header(name: &str) -> Result<Option<HeaderValue>, ArgumentError> {
+    let tenant = Tenant::new(name)
+        .map_err(|error| ArgumentError::new("default_tenant", format!("is invalid: {error}")))?;
+    // Tenant IDs contain only characters that are valid in a header.
+    Ok(tenant
+        .header_value()
+        .and_then(|name| HeaderValue::from_str(name).ok()))
+}
+
 /// Sends requests to an endpoint.
 pub struct PushClient {
     client: HttpClient,
@@ -219,12 +243,19 @@ impl PushClient {
     /// # Errors
     /// The message names the invalid argument.
     pub fn new(endpoint: &PushEndpoint) -> Result<Self, ComponentError> {
+        let mut headers = endpoint.header_map()?;
+        if !endpoint.names_tenant()
+            && let Some(value) = default_tenant_header(&endpoint.default_tenant)?
+        {
+            headers.insert(TENANT_HEADER, value);
+        }
+
         Ok(Self {
             client: HttpClient::new(&endpoint.client())?,
             url: endpoint
                 .url()
                 .map_err(|error| ArgumentError::new("url", error)),
-            headers: endpoint.header_map()?,
+            headers,
             timeout: endpoint.remote_timeout,
         })
     }
@@ -291,7 +322,7 @@ pub fn retry_attempt(attempt: u32, headers: &mut HeaderMap) {
 const RETRY_ATTEMPT: HeaderName = HeaderName::from_static("retry-attempt");
 
 /// Builds the queue descriptors of a component, one per endpoint. Each endpoint comes with its
-/// default tenant.
+/// `tenant_id`.
 ///
 /// # Errors
 /// Fails if two endpoints are identical.
@@ -306,7 +337,10 @@ pub fn endpoints<'e>(
             "" => {
                 let account = endpoint.client().basic_auth;
                 let account = account.map(|account| account.into_account_name());
-                let rest = format!("{tenant} {account:?} {:?}", endpoint.headers);
+                let rest = format!(
+                    "{tenant} {account:?} {:?}{}",
+                    endpoint.headers, endpoint.default_tenant
+                );
                 (short_hash(&endpoint.identity()), rest)
             }
             name => (name.to_owned(), String::new()),
@@ -328,8 +362,8 @@ pub fn endpoints<'e>(
                 .basic_auth
                 .map(|account| account.into_account_name());
             format!(
-                "{} {tenant} {account:?} {:?}",
-                endpoint.url, endpoint.headers
+                "{} {tenant} {account:?} {:?}{}",
+                endpoint.url, endpoint.headers, endpoint.default_tenant
             )
         },
     });

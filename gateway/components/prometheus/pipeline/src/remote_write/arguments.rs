@@ -51,6 +51,10 @@ pub struct EndpointBlock {
     pub(super) url: String,
     #[squash]
     pub(super) client: HttpClientArguments,
+    /// The tenant to send as `X-Scope-OrgID` with data that has none, including data that is
+    /// already queued. A configured header of that name takes precedence. Specific to Corten.
+    #[attr(default)]
+    pub(super) default_tenant: String,
     /// The label that names the cluster of a Prometheus HA pair, as configured in Mimir or Cortex.
     #[attr(default = "cluster")]
     pub(super) ha_cluster_label: String,
@@ -239,7 +243,10 @@ impl EndpointBlock {
         let account = self.client().basic_auth;
         let account = account.map(|account| account.into_account_name());
         let rules = &self.write_relabel_configs;
-        let rest = format!("{account:?} {:?} {rules:?}", self.headers);
+        let rest = format!(
+            "{account:?} {:?} {rules:?}{}",
+            self.headers, self.default_tenant
+        );
         (self.address(), rest)
     }
 
@@ -249,7 +256,12 @@ impl EndpointBlock {
             .client()
             .basic_auth
             .map(|account| account.into_account_name());
-        format!("{} {account:?} {:?}", self.address(), self.headers)
+        format!(
+            "{} {account:?} {:?}{}",
+            self.address(),
+            self.headers,
+            self.default_tenant
+        )
     }
 
     /// The URL without credentials.
@@ -279,6 +291,7 @@ impl EndpointBlock {
 
     fn check(&self) -> Result<(), ArgumentError> {
         self.header_map()?;
+        push_endpoint::default_tenant_header(&self.default_tenant)?;
         let mut clouds = self.clouds();
         let cloud = clouds.next();
         if let Some(block) = cloud

@@ -27,7 +27,7 @@ use protos::prometheus::{
 };
 use support::blocks::{
     http_client::{HttpClient, RequestError},
-    push_endpoint::{no_response, retry_attempt},
+    push_endpoint::{default_tenant_header, no_response, retry_attempt},
 };
 use tokio::time::{Instant, timeout};
 
@@ -101,11 +101,14 @@ impl RemoteWriteBackend {
         // Alloy's default for this component, because HTTP/2 would put all requests on one
         // connection.
         client.enable_http2.get_or_insert(false);
-        let headers = endpoint.header_map()?;
+        let mut headers = endpoint.header_map()?;
         let names_tenant = headers.contains_key(TENANT_HEADER)
             || client
                 .header_names()
                 .any(|name| name.eq_ignore_ascii_case(TENANT_HEADER.as_str()));
+        if !names_tenant && let Some(value) = default_tenant_header(&endpoint.default_tenant)? {
+            headers.insert(TENANT_HEADER, value);
+        }
         let age = endpoint.queue_config.sample_age_limit;
         let url = endpoint.uri();
 
