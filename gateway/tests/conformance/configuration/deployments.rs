@@ -3,7 +3,8 @@
 use std::{collections::HashMap, fs, io::Read, path::Path, process::Command, sync::Arc};
 
 use axum::{Router, body::Bytes};
-use http::{HeaderMap, Method, Uri};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::json;
 use tempfile::TempDir;
@@ -20,6 +21,23 @@ const BACKEND_URLS: [(&str, &str); 6] = [
     ("OTLP_LOGS_URL", "/loki"),
     ("OTLP_TRACES_URL", "/tempo"),
 ];
+
+/// The prefix of each backend's variables, and its name. The name is also its path on the mock,
+/// its user and its fallback tenant.
+const BACKENDS: [(&str, &str); 4] = [
+    ("METRICS", "mimir"),
+    ("LOGS", "loki"),
+    ("TRACES", "tempo"),
+    ("PROFILES", "pyroscope"),
+];
+
+/// Has characters that a URL must escape.
+const PASSWORD: &str = "hunter2 /#@:+%41";
+
+/// Replaces `0.0.0.0` for the gateway's applications, and differs from the example's loopback.
+const PUBLIC_HOST: &str = "127.0.0.2";
+
+const AS_SHOP: (&str, &str) = ("x-scope-orgid", "shop");
 
 /// A request that a backend must receive: its path, its tenant, and a string in its body.
 type ExpectedRequest = (&'static str, &'static str, &'static str);
@@ -42,6 +60,8 @@ const FROM_TARGETS: [ExpectedRequest; 1] = [("/mimir/push", "", "listed-target")
 struct Site {
     directory: TempDir,
     backend: String,
+    /// Whether the backends have logins and fallback tenants.
+    is_secured: bool,
     /// The ports of `agent.alloy`, which the gateway also serves.
     agent_ports: HashMap<&'static str, String>,
     /// The path, tenant and decompressed body of each request to the mock.
@@ -56,7 +76,7 @@ struct ExampleNode {
 }
 
 impl Site {
-    async fn start() -> Self {
+    async fn start(is_secured: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut script = Command::new(format!("{EXAMPLES}/edge/certificates.sh"));
         let (status, output) = capture(script.current_dir(directory.path()));
@@ -66,10 +86,19 @@ impl Site {
         let received = Arc::<Mutex<Vec<_>>>::default();
         let requests = Arc::clone(&received);
         let record = move |uri: Uri, headers: HeaderMap, body: Bytes| async move {
+            let name = uri.path().split('/').nth(1).unwrap();
+            let login = headers
+                .get("authorization")
+                .map(|value| value.to_str().unwrap().to_owned());
+            if login != is_secured.then(|| basic_login(name)) {
+                return StatusCode::UNAUTHORIZED;
+            }
+
             let tenant = headers.get("x-scope-orgid");
             let tenant = tenant.map_or("", |value| value.to_str().unwrap());
             let request = (uri.path().to_owned(), tenant.to_owned(), decompress(&body));
             requests.lock().push(request);
+            StatusCode::OK
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let backend = listener.local_addr().unwrap().to_string();
@@ -77,15 +106,26 @@ impl Site {
         Self {
             directory,
             backend,
+            is_secured,
             agent_ports: allocate_ports(),
             received,
         }
     }
 
-    fn backend_urls(&self) -> Vec<(String, String)> {
+    fn backend_variables(&self) -> Vec<(String, String)> {
         let url =
             |(name, path): (&str, &str)| (name.into(), format!("http://{}{path}", self.backend));
-        BACKEND_URLS.map(url).into()
+        let mut variables: Vec<(String, String)> = BACKEND_URLS.map(url).into();
+        if self.is_secured {
+            for (prefix, name) in BACKENDS {
+                for (suffix, value) in
+                    [("USERNAME", name), ("PASSWORD", PASSWORD), ("TENANT", name)]
+                {
+                    variables.push((format!("{prefix}_{suffix}"), value.to_owned()));
+                }
+            }
+        }
+        variables
     }
 
     /// Reads an example. Only its ports and paths change, and it listens only on loopback.
@@ -99,6 +139,10 @@ impl Site {
         let directory = self.directory.path().display();
         pieces
             .collect::<String>()
+            .replace(
+                "\"true\" = \"0.0.0.0",
+                &format!("\"true\" = \"{PUBLIC_HOST}"),
+            )
             .replace("0.0.0.0", "127.0.0.1")
             .replace("tls/", &format!("{directory}/tls/"))
             .replace("filename = \"", &format!("filename = \"{directory}/"))
@@ -124,7 +168,7 @@ impl Site {
     }
 
     /// Runs the gateway as a cluster of one node, with a scrape target.
-    async fn run_gateway(&self) -> ExampleNode {
+    async fn run_gateway(&self, extra: &[(String, String)]) -> ExampleNode {
         let gossip = format!("--cluster.listen-addr={}", free_address());
         let peers = format!("--cluster.peer-listen-addr={}", free_address());
         let flags = [
@@ -138,7 +182,30 @@ impl Site {
             let text = self.read_example(file, &self.agent_ports);
             fs::write(self.directory.path().join(file), text).unwrap();
         }
-        self.run("gateway", &flags, &self.backend_urls()).await
+        let mut variables = self.backend_variables();
+        variables.extend_from_slice(extra);
+        self.run("gateway", &flags, &variables).await
+    }
+
+    async fn run_managed_agent(&self, gateway: &ExampleNode) -> ExampleNode {
+        let variables = self.read_example("hybrid.env", &gateway.ports);
+        let variables = variables.lines().filter_map(|line| line.split_once('='));
+        let variables: Vec<_> = variables.map(|(k, v)| (k.into(), v.into())).collect();
+        let agent = self.run("managed", &[], &variables).await;
+        gateway
+            .gateway
+            .until("/fleet", "loaded, delivery unverified")
+            .await
+            .unwrap();
+        agent
+    }
+
+    /// Expects the same requests with each backend's fallback tenant.
+    async fn expect_fallback(&self, expected: &[ExpectedRequest], node: &ExampleNode) {
+        for &(path, _, body) in expected {
+            let tenant = path.split('/').nth(1).unwrap();
+            self.expect(&[(path, tenant, body)], node).await;
+        }
     }
 
     async fn expect(&self, expected: &[ExpectedRequest], node: &ExampleNode) {
@@ -155,8 +222,8 @@ impl Site {
 }
 
 impl ExampleNode {
-    /// Sends one item of each signal as the tenant `shop`.
-    async fn send_all_signals(&self) {
+    /// Sends one item of each signal and checks the status of each response.
+    async fn send_all_signals(&self, host: &str, extra: &[(&str, &str)], expected: u16) {
         let point = json!({"timeUnixNano": "1767225600000000000", "asInt": "1"});
         let metric = json!({"name": "orders_open", "gauge": {"dataPoints": [point]}});
         let record = json!({"body": {"stringValue": "order paid"}});
@@ -177,13 +244,21 @@ impl ExampleNode {
                 "main;pay 1".to_owned(),
             ),
         ] {
-            let address = format!("127.0.0.1:{}", self.ports[port]);
-            let headers = [("content-type", kind), ("x-scope-orgid", "shop")];
+            let address = format!("{host}:{}", self.ports[port]);
+            let mut headers = vec![("content-type", kind)];
+            headers.extend_from_slice(extra);
             let response = http_request(&address, Method::POST, path, &headers, body).await;
             let (status, text) = response.unwrap();
-            assert_eq!(status, 200, "{path}: {text}");
+            assert_eq!(status, expected, "{path}: {text}");
         }
     }
+}
+
+fn basic_login(user: &str) -> String {
+    format!(
+        "Basic {}",
+        BASE64_STANDARD.encode(format!("{user}:{PASSWORD}"))
+    )
 }
 
 fn allocate_ports() -> HashMap<&'static str, String> {
@@ -213,21 +288,21 @@ fn decompress(body: &[u8]) -> String {
 
 #[tokio::test]
 async fn edge_agent_delivers_all_signals() {
-    let site = Site::start().await;
-    let agent = site.run("agent", &[], &site.backend_urls()).await;
-    agent.send_all_signals().await;
+    let site = Site::start(false).await;
+    let agent = site.run("agent", &[], &site.backend_variables()).await;
+    agent.send_all_signals("127.0.0.1", &[AS_SHOP], 200).await;
     site.expect(&FROM_APPLICATIONS, &agent).await;
     site.expect(&FROM_HOST, &agent).await;
 }
 
 #[tokio::test]
 async fn gateway_tier_delivers_all_signals() {
-    let site = Site::start().await;
-    let gateway = site.run_gateway().await;
-    let receiver = format!("127.0.0.1:{}", gateway.ports["4318"]);
+    let site = Site::start(false).await;
+    let gateway = site.run_gateway(&[]).await;
+    let receiver = format!("{PUBLIC_HOST}:{}", gateway.ports["4318"]);
     let health = http_request(&receiver, Method::GET, "/-/ready", &[], "").await;
     assert_eq!(health.unwrap().0, 200);
-    gateway.send_all_signals().await;
+    gateway.send_all_signals(PUBLIC_HOST, &[AS_SHOP], 200).await;
     site.expect(&FROM_APPLICATIONS, &gateway).await;
     site.expect(&FROM_TARGETS, &gateway).await;
 }
@@ -235,18 +310,58 @@ async fn gateway_tier_delivers_all_signals() {
 #[tokio::test]
 #[ignore = "long"]
 async fn hybrid_delivers_all_signals() {
-    let site = Site::start().await;
-    let gateway = site.run_gateway().await;
-    let variables = site.read_example("hybrid.env", &gateway.ports);
-    let variables = variables.lines().filter_map(|line| line.split_once('='));
-    let variables: Vec<_> = variables.map(|(k, v)| (k.into(), v.into())).collect();
-    let agent = site.run("managed", &[], &variables).await;
-    gateway
-        .gateway
-        .until("/fleet", "loaded, delivery unverified")
-        .await
-        .unwrap();
-    agent.send_all_signals().await;
+    let site = Site::start(false).await;
+    let gateway = site.run_gateway(&[]).await;
+    let agent = site.run_managed_agent(&gateway).await;
+    agent.send_all_signals("127.0.0.1", &[AS_SHOP], 200).await;
     site.expect(&FROM_APPLICATIONS, &agent).await;
     site.expect(&FROM_HOST, &agent).await;
+}
+
+#[tokio::test]
+async fn edge_agent_sends_logins_and_fallback_tenants() {
+    let site = Site::start(true).await;
+    let agent = site.run("agent", &[], &site.backend_variables()).await;
+    agent.send_all_signals("127.0.0.1", &[AS_SHOP], 200).await;
+    agent.send_all_signals("127.0.0.1", &[], 200).await;
+    site.expect(&FROM_APPLICATIONS, &agent).await;
+    site.expect_fallback(&FROM_APPLICATIONS, &agent).await;
+    site.expect_fallback(&FROM_HOST, &agent).await;
+}
+
+#[tokio::test]
+async fn gateway_with_application_password_requires_it() {
+    let site = Site::start(true).await;
+    let variable = ("APPLICATION_PASSWORD".to_owned(), PASSWORD.to_owned());
+    let gateway = site.run_gateway(&[variable]).await;
+    let receiver = format!("{PUBLIC_HOST}:{}", gateway.ports["4318"]);
+    let health = http_request(&receiver, Method::GET, "/-/ready", &[], "").await;
+    assert_eq!(health.unwrap().0, 200);
+    gateway.send_all_signals(PUBLIC_HOST, &[AS_SHOP], 401).await;
+
+    let login = basic_login("application");
+    let headers = [("authorization", login.as_str()), AS_SHOP];
+    gateway.send_all_signals(PUBLIC_HOST, &headers, 200).await;
+    gateway
+        .send_all_signals(PUBLIC_HOST, &headers[..1], 200)
+        .await;
+    site.expect(&FROM_APPLICATIONS, &gateway).await;
+    site.expect_fallback(&FROM_APPLICATIONS, &gateway).await;
+}
+
+#[tokio::test]
+async fn gateway_with_backend_passwords_admits_only_agents_and_loopback() {
+    let site = Site::start(true).await;
+    let gateway = site.run_gateway(&[]).await;
+    gateway.send_all_signals("127.0.0.1", &[AS_SHOP], 200).await;
+    for port in ["4040", "4317", "4318"] {
+        let address = format!("{PUBLIC_HOST}:{}", gateway.ports[port]);
+        tokio::net::TcpStream::connect(address).await.unwrap_err();
+    }
+
+    let agent = site.run_managed_agent(&gateway).await;
+    agent.send_all_signals("127.0.0.1", &[], 200).await;
+    site.expect(&FROM_APPLICATIONS, &gateway).await;
+    site.expect_fallback(&FROM_APPLICATIONS, &gateway).await;
+    site.expect_fallback(&FROM_HOST, &gateway).await;
 }
