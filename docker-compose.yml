@@ -3,6 +3,8 @@
 #   docker compose up --build
 #   docker compose --profile kafka up --build    # adds a gateway that queues its data in Kafka
 #
+# The first build takes about 45 minutes on two cores.
+#
 # Grafana is at http://127.0.0.1:3000. The web UIs of the gateways are on ports 12345 to 12347 (user admin,
 # password corten). The first gateway receives OTLP on 4317 and 4318. See docs/install/docker.md.
 
@@ -30,7 +32,8 @@ x-gateway: &gateway
 x-load: &load
   image: corten-load:local
   pull_policy: never
-  restart: unless-stopped
+  # A forgotten stack must not resume its load after a reboot.
+  restart: on-failure
   # The load generator stops on an interrupt.
   stop_signal: SIGINT
   depends_on:
@@ -98,23 +101,12 @@ services:
       - --grpc=corten-2:4317
       - --http=corten-3:4318
       - --tenant=demo
-      - --signals=logs,traces
-      - --rate=200
+      - --realistic
+      # Items per second for each signal and address. Each series gets a sample every 32 seconds.
+      - --rate=10
+      - --items=20
 
-  # A lower rate, because each data point is a new series that Mimir keeps in memory.
-  load-metrics:
-    <<: *load
-    command:
-      - send
-      - --grpc=corten-1:4317
-      - --grpc=corten-2:4317
-      - --http=corten-3:4318
-      - --tenant=demo
-      - --signals=metrics
-      - --items=5
-      - --rate=5
-
-  # The load generator's spans have no callers, so they do not appear in the service graph.
+  # Each of the load generator's traces stays in one service, so this adds calls between services.
   load-service-graph:
     <<: *load
     init: true
@@ -153,7 +145,7 @@ services:
     <<: *load
     profiles: [kafka]
     depends_on: [corten-kafka]
-    command: [send, "--grpc=corten-kafka:4317", --signals=logs, --seed=2, --rate=100]
+    command: [send, "--grpc=corten-kafka:4317", --signals=logs, --seed=2, --realistic, --rate=10, --items=20]
 
   mimir:
     image: grafana/mimir:3.1.1

@@ -24,11 +24,5 @@ schema_config:
         prefix: index_
         period: 24h
 
-limits_config:
-  ingestion_rate_mb: 64
-  ingestion_burst_size_mb: 128
-  per_stream_rate_limit: 32MB
-  per_stream_rate_limit_burst: 64MB
-
 analytics:
   reporting_enabled: false

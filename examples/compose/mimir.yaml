@@ -49,11 +49,7 @@ ruler_storage:
     directory: /etc/rules
 
 limits:
-  # The load generator creates a new series for each data point.
-  max_global_series_per_user: 0
-  ingestion_rate: 1000000
-  ingestion_burst_size: 5000000
-  # Three gateways send concurrently, so samples can arrive out of order after an outage.
+  # A gateway that was down for minutes delivers its backlog after newer samples of the same series.
   out_of_order_time_window: 1h
 
 usage_stats:

@@ -23,11 +23,5 @@ storage:
     local:
       path: /var/tempo/blocks
 
-overrides:
-  defaults:
-    ingestion:
-      # The load generator creates a new trace for each span.
-      max_traces_per_user: 0
-
 usage_report:
   reporting_enabled: false
