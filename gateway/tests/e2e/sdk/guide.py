@@ -65,6 +65,7 @@ def build_script(page: str, admin: int, http: int) -> str:
     steps = [
         "trap 'jobs -rp | xargs -r kill -9' EXIT",
         "echo {} > package.json && npm install pino@9",
+        "pip install requests",
         pip,
         npm,
         start.replace("config.alloy", f"config.alloy {flags}"),

@@ -2,7 +2,8 @@
 
 import logging
 import os
-import urllib.request
 
-urllib.request.urlopen(os.environ["STOCK_URL"], timeout=30).close()
+import requests
+
+requests.get(os.environ["STOCK_URL"], timeout=30).raise_for_status()
 logging.getLogger("checkout").warning("order paid")
