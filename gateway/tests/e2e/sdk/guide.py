@@ -4,6 +4,7 @@ The guide installs packages, so run this in a disposable virtual environment. Us
 """
 
 import gzip
+import json
 import os
 import re
 import shutil
@@ -28,6 +29,8 @@ SIGNALS = {
     "/v1/metrics": (MetricsData, "resource_metrics", "http.client."),
     "/v1/traces": (TracesData, "resource_spans", "/stock"),
 }
+# The guide names no versions. These and PIP_CONSTRAINT keep a new release from failing an unrelated change.
+NPM_DEPENDENCIES = {"@opentelemetry/auto-instrumentations-node": "0.82.0", "pino": "9"}
 
 
 class MockBackend(ThreadingHTTPServer):
@@ -64,7 +67,6 @@ def build_script(page: str, admin: int, http: int) -> str:
     flags = f"--server.http.listen-addr=127.0.0.1:{admin} --storage.path=data --storage.drain-timeout=1m"
     steps = [
         "trap 'jobs -rp | xargs -r kill -9' EXIT",
-        "echo {} > package.json && npm install pino@9",
         "pip install requests",
         pip,
         npm,
@@ -87,6 +89,7 @@ def check_guide(corten: Path, directory: Path) -> None:
     page = page.replace("127.0.0.1:4318", f"127.0.0.1:{http}").replace("http://backend:4318", backend_url)
     [config] = re.findall(r"(?s)```alloy\n(.*?)```", page)
     (directory / "config.alloy").write_text(config)
+    (directory / "package.json").write_text(json.dumps({"dependencies": NPM_DEPENDENCIES}))
     (directory / "corten").symlink_to(corten)
     (directory / "corten.log").touch()
     for application in ("python/app.py", "node/app.js"):
@@ -96,6 +99,7 @@ def check_guide(corten: Path, directory: Path) -> None:
     environment.update(
         PATH=f"{directory}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         CORTEN_CLI_SERVER=f"http://127.0.0.1:{admin}",
+        PIP_CONSTRAINT=str(SUITE / "python/requirements.txt"),
         STOCK_URL=f"{backend_url}/stock",
         no_proxy=f"127.0.0.1,{os.environ.get('no_proxy', '')}",
         npm_config_audit="false",
