@@ -186,7 +186,7 @@ resources:
 drainTimeout: ""
 
 # How long a clustered pod then hands the remaining data to other pods. The rest stays on its volume.
-# 0s disables the hand-off. Empty uses Corten's default.
+# 0s or an empty value disables the hand-off.
 handoffTimeout: 4m
 
 # The minimum grace period. The chart extends it if necessary to cover drainTimeout and handoffTimeout.
