@@ -15,7 +15,7 @@ use support::blocks::http_client::HttpClient;
 use super::{
     CommandError,
     admin::{block_on, escape_control},
-    connection::backend_client,
+    connection::{backend_client, printable_url},
     fail, write_out,
 };
 use crate::cli::{CompareOptions, ComparedSignal};
@@ -196,8 +196,13 @@ fn query_path(options: &CompareOptions, query: &str, until: Duration) -> String 
 
 impl ComparisonSide {
     async fn count(&self, path: &str) -> Result<Counts, String> {
-        let failed =
-            |cause: &str| format!("query to {} failed: {}", self.url, escape_control(cause));
+        let failed = |cause: &str| {
+            format!(
+                "query to {} failed: {}",
+                printable_url(&self.url),
+                escape_control(cause)
+            )
+        };
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
         let url = url.parse().map_err(|_| failed("invalid URL"))?;
         let response = self

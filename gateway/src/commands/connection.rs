@@ -13,7 +13,7 @@ use crate::cli::ConnectionOptions;
 /// How to connect to a server.
 #[derive(Debug)]
 pub(super) struct ServerConnection {
-    /// The URL without credentials, which is safe to print.
+    /// The URL without credentials. Print that of a backend with [`printable_url`].
     pub(super) url: Uri,
     pub(super) tls: TlsConfig,
     pub(super) username: Option<String>,
@@ -29,8 +29,7 @@ impl ServerConnection {
         Self::from_parts(scheme, credentials, address, options)
     }
 
-    /// Like [`ServerConnection::new`], but a valid URL may have an `@` in a query value, or where
-    /// it cannot end a password.
+    /// Like [`ServerConnection::new`], but a valid URL may have an `@` in its path or query.
     fn of_backend(url: &str, options: &ConnectionOptions) -> Result<Self, CommandError> {
         let (scheme, rest) = split_scheme(url);
         let uri = url
@@ -40,13 +39,6 @@ impl ServerConnection {
         let Some(authority) = uri.as_ref().and_then(Uri::authority) else {
             return Self::new(url, options);
         };
-        if may_end_password(rest, authority.as_str().len()) {
-            return Err(
-                "the server's address is ambiguous: write an @ after the host as %40, and \
-                        percent-encode the password or use --password-file"
-                    .into(),
-            );
-        }
         match authority.as_str().rfind('@') {
             Some(at) => Self::from_parts(scheme, &rest[..at], &rest[at + 1..], options),
             None => Self::from_parts(scheme, "", rest, options),
@@ -67,6 +59,7 @@ impl ServerConnection {
             return Err("the server's address has an invalid port".into());
         }
         if options.has_tls() && url.scheme_str() != Some("https") {
+            let url = printable_url(&url);
             return Err(format!("the TLS flags have no effect on {url}; use https://").into());
         }
         if options.cert_file.is_some() != options.key_file.is_some() {
@@ -100,7 +93,8 @@ pub(super) fn backend_client(
 ) -> Result<(Uri, HttpClient), CommandError> {
     let connection = ServerConnection::of_backend(url, options)?;
     if connection.password.is_some() && connection.username.is_none() {
-        return Err(format!("the password for {} needs --username", connection.url).into());
+        let url = printable_url(&connection.url);
+        return Err(format!("the password for {url} needs --username").into());
     }
     let client = HttpClient::new(&HttpClientArguments {
         basic_auth: connection.username.map(|username| BasicAuth {
@@ -116,23 +110,21 @@ pub(super) fn backend_client(
     Ok((connection.url, client))
 }
 
+/// Hides the text before an `@`, because `me:123/x@host` is a valid URL that may hold a password.
+pub(super) fn printable_url(url: &Uri) -> String {
+    let text = url.to_string();
+    match text.rsplit_once('@') {
+        Some((_, rest)) => format!("{}://***@{rest}", url.scheme_str().unwrap_or_default()),
+        None => text,
+    }
+}
+
 /// Splits a URL into its scheme, if it has one, and the rest.
 pub(super) fn split_scheme(url: &str) -> (Option<&str>, &str) {
     match url.split_once("://") {
         Some((scheme, rest)) if !scheme.contains(':') => (Some(scheme), rest),
         _ => (None, url),
     }
-}
-
-/// Whether an `@` after the authority could end an unescaped password, as in `me:123/x@host`.
-fn may_end_password(address: &str, authority_length: usize) -> bool {
-    address.match_indices('@').any(|(at, _)| {
-        let before = &address[..at];
-        let is_query_value = before
-            .split_once('?')
-            .is_some_and(|(path, query)| path.contains('/') && query.contains('='));
-        at >= authority_length && before.contains(':') && !is_query_value
-    })
 }
 
 /// `Uri` accepts any text as a port.
@@ -185,21 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn password_that_forms_a_valid_url_is_refused_and_not_printed() {
-        let options = ConnectionOptions::default();
-        for password in ["123/sesame", "123?sesame", "123?a=sesame", "a@sesame/b"] {
-            let url = format!("http://me:{password}@host/write?db=a@b");
-            let error = ServerConnection::of_backend(&url, &options).unwrap_err();
-            let error = error.to_string();
-            assert!(
-                error.contains("%40") && !error.contains("sesame"),
-                "{error}"
-            );
-        }
-        for url in ["http://host/a@b", "http://host:1/a%40b"] {
+    fn password_that_forms_a_valid_url_is_not_printed() {
+        for password in ["123/sesame", "123?sesame", "123/x?a=sesame", "a@sesame/b"] {
+            let url = format!("http://me:{password}@host/write");
+            let connection = ServerConnection::of_backend(&url, &ConnectionOptions::default());
             assert_eq!(
-                ServerConnection::of_backend(url, &options).unwrap().url,
-                url
+                printable_url(&connection.unwrap().url),
+                "http://***@host/write"
             );
         }
     }

@@ -16,7 +16,7 @@ use super::print_notice;
 use crate::{
     batch::Codec,
     cli::ReplayOptions,
-    commands::connection::backend_client,
+    commands::connection::{backend_client, printable_url},
     delivery::{
         DeliveryVerdict, Rejection,
         classify::{
@@ -260,14 +260,17 @@ impl RemoteWriteEndpoint {
                 }
             };
             let wait = after.unwrap_or_else(|| backoff.next_delay());
-            print_notice(&format!("{}: {cause}; retrying in {wait:.1?}", self.url));
+            print_notice(&format!(
+                "{}: {cause}; retrying in {wait:.1?}",
+                printable_url(&self.url)
+            ));
             tokio::time::sleep(wait).await;
         }
     }
 
     fn rejection_error(&self, message: &str) -> EndpointError {
         EndpointError {
-            url: self.url.to_string(),
+            url: printable_url(&self.url),
             message: message.to_owned(),
         }
     }
