@@ -115,6 +115,8 @@ pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
 
     fn scrape_arguments(arguments: &Self::Arguments) -> &ScrapeArguments;
 
+    fn scrape_arguments_mut(arguments: &mut Self::Arguments) -> &mut ScrapeArguments;
+
     fn ownership(_: &Self::Arguments) -> Ownership {
         Ownership::EveryNode
     }
@@ -190,15 +192,25 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
         {
             return Ok(None);
         }
-        let scraper = self.scraper.borrow().0.with_arguments(change.new.clone())?;
-        let catalog = self.arguments.catalog(&scraper)?;
-        let next_scraper = ComponentUpdate::send(&self.scraper, (Arc::new(scraper), catalog));
+        // A new scraper would lose its watches and the previous values that rates need.
+        let next_scraper = if change.is_limited_to(|all| &mut S::scrape_arguments_mut(all).output) {
+            None
+        } else {
+            let scraper = self.scraper.borrow().0.with_arguments(change.new.clone())?;
+            let catalog = self.arguments.catalog(&scraper)?;
+            Some(ComponentUpdate::send(
+                &self.scraper,
+                (Arc::new(scraper), catalog),
+            ))
+        };
         let output = arguments.output.clone();
         let outputs = self.outputs.clone();
         let ctx = self.ctx.clone();
         Ok(Some(ComponentUpdate::new(move || {
             outputs.replace(metrics_fanout(&output, &ctx));
-            next_scraper.apply();
+            if let Some(update) = next_scraper {
+                update.apply();
+            }
         })))
     }
 

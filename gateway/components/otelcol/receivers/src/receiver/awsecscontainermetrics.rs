@@ -86,6 +86,10 @@ impl MetricsScraper for EcsTaskScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn new(_: Arguments) -> Result<Self, ComponentError> {
         Self::at(std::env::var(URL_VARIABLE).unwrap_or_default().trim())
     }

@@ -129,6 +129,10 @@ impl MetricsScraper for DockerScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let excluded = arguments
             .excluded_images

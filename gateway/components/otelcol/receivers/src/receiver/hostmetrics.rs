@@ -120,6 +120,10 @@ impl MetricsScraper for HostScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let stateless = |block: Option<EmptyBlock>, read: ReadSubsystem| block.and(Some(read));
         // The two that can block for long come last.

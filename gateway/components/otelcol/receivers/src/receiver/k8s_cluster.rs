@@ -73,6 +73,10 @@ impl MetricsScraper for ClusterScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn ownership(arguments: &Arguments) -> Ownership {
         arguments.access.ownership()
     }

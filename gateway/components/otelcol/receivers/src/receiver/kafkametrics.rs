@@ -120,6 +120,10 @@ impl MetricsScraper for KafkaScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn ownership(arguments: &Arguments) -> Ownership {
         Ownership::from_clustering(arguments.clustering.as_ref())
     }

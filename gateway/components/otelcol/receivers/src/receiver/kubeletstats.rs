@@ -131,6 +131,10 @@ impl MetricsScraper for KubeletScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn new(mut arguments: Arguments) -> Result<Self, ComponentError> {
         let (scheme, port) = match arguments.auth_type {
             KubeletAuth::None => ("http", 10255),

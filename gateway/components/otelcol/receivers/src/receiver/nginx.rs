@@ -67,6 +67,10 @@ impl MetricsScraper for NginxScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn ownership(arguments: &Arguments) -> Ownership {
         Ownership::from_clustering(arguments.clustering.as_ref())
     }

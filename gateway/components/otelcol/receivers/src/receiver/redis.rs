@@ -93,6 +93,10 @@ impl MetricsScraper for RedisScraper {
         &arguments.scrape
     }
 
+    fn scrape_arguments_mut(arguments: &mut Arguments) -> &mut ScrapeArguments {
+        &mut arguments.scrape
+    }
+
     fn ownership(arguments: &Arguments) -> Ownership {
         Ownership::from_clustering(arguments.clustering.as_ref())
     }
