@@ -355,6 +355,33 @@ async fn new_endpoints_keep_the_schedule_of_http_checks() {
     .await;
 }
 
+#[tokio::test]
+async fn new_outputs_keep_the_token_of_a_scraping_receiver() {
+    let config = r#"otelcol.receiver.nginx "a" {
+        endpoint            = "http://ADDRESS/json"
+        collection_interval = "50ms"
+        timeout             = "1m"
+        oauth2 {
+            client_id     = "a"
+            client_secret = "b"
+            token_url     = "http://ADDRESS/token"
+        }
+        output { metrics = [otelcol.processor.batch.VERSION.input] }
+    }
+    otelcol.processor.batch "VERSION" {
+        output { }
+    }"#;
+    let graph = ChangingGraph::start().await;
+    for version in 0..2 {
+        graph.load(config, version).await;
+        // One scrape may have started before the reload.
+        let started = graph.credentials("/json").len() + 1;
+        eventually(async || graph.credentials("/json").len() > started).await;
+    }
+    assert_eq!(graph.credentials("/token").len(), 1);
+    graph.engine.stop().await;
+}
+
 /// Each version adds a container and changes the token.
 async fn assert_log_stays_open(config: &str) {
     let graph = ChangingGraph::start().await;
