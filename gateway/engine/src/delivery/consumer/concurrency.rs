@@ -188,7 +188,8 @@ impl AdaptiveConcurrency {
         let is_slow = baseline.is_slow(average);
         baseline.learn(average);
         let length = Duration::from_secs_f64(baseline.mean);
-        if is_slow {
+        // An unused limit cannot grow back, so occasional slow responses would wear it down.
+        if state.round.full && is_slow {
             state.limit *= SLOW_FACTOR;
         } else if state.round.full && state.ramp.is_none() {
             state.limit += 1.0;
@@ -339,12 +340,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn does_not_grow_while_unused() {
+    async fn does_not_change_while_unused() {
         let limit = AdaptiveConcurrency::new(100, Gauge::default());
-        for _ in 0..20 {
+        for round in 1..=100 {
             limit.in_use(3);
             tokio::time::sleep(Duration::from_millis(60)).await;
-            limit.answered(Duration::from_millis(60));
+            limit.answered(Duration::from_millis(if round % 20 == 0 {
+                4000
+            } else {
+                60
+            }));
         }
         assert_eq!(limit.window(), 10);
     }
