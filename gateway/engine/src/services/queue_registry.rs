@@ -52,7 +52,7 @@ pub struct DestinationLimits {
 pub struct BackendAddress {
     /// The servers. There are none for a local backend, such as a file.
     pub urls: Vec<Uri>,
-    /// The topics, tables, indexes or key prefixes on those servers.
+    /// The accounts, tenants, topics, tables, indexes or key prefixes on those servers.
     pub names: Vec<String>,
 }
 

@@ -279,12 +279,14 @@ async fn resumed_node_acknowledges_samples_only_after_it_has_rejoined() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping_node_hands_off_its_backlog_unless_a_timeout_is_zero() {
-    let stop_with = async |flags: &[&str], hands_off: bool| {
+async fn stopping_node_hands_off_to_the_same_tenant_unless_a_timeout_is_zero() {
+    let stop_with = async |flags: &[&str], per_node_header: &str, hands_off: bool| {
+        let endpoint =
+            format!("endpoint {{\nheaders = {{\"{per_node_header}\" = sys.env(\"LOGS_PORT\")}}");
         let (backend, address) = OrderedBackend::start().await;
         let ports = ports::free(4).unwrap();
         let ports: Vec<&[SocketAddr]> = ports.chunks(2).collect();
-        let cluster = TestCluster::new(2, CONFIGURATION);
+        let cluster = TestCluster::new(2, &CONFIGURATION.replace("endpoint {", &endpoint));
         let mut nodes = start_nodes(&cluster, &ports, address, flags).await;
         let start = jiff::Timestamp::now().as_millisecond() - 600_000;
         let send_round = async |round: i64| {
@@ -316,9 +318,14 @@ async fn stopping_node_hands_off_its_backlog_unless_a_timeout_is_zero() {
         }
     };
     tokio::join!(
-        Box::pin(stop_with(&[], true)),
-        Box::pin(stop_with(&["--cluster.handoff-timeout=0s"], false)),
-        Box::pin(stop_with(&["--storage.drain-timeout=0s"], false)),
+        Box::pin(stop_with(&[], "X-Node", true)),
+        Box::pin(stop_with(&[], "X-Scope-OrgID", false)),
+        Box::pin(stop_with(
+            &["--cluster.handoff-timeout=0s"],
+            "X-Node",
+            false
+        )),
+        Box::pin(stop_with(&["--storage.drain-timeout=0s"], "X-Node", false)),
     );
 }
 

@@ -4,7 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use engine::{
     batch::Tenant,
-    delivery::{DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink, classify},
+    delivery::{
+        BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture, Uplink, classify,
+    },
     graph::ComponentError,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -98,6 +100,10 @@ impl LokiBackend {
 }
 
 impl Destination for LokiBackend {
+    fn address(&self) -> BackendAddress {
+        self.pusher.address.clone()
+    }
+
     fn url(&self, _: engine::batch::Signal) -> Option<&http::Uri> {
         self.pusher.url().ok()
     }

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 use engine::{
     batch::{INGEST_PATH_KEY, RequestMetadata, Signal, Tenant},
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
+        BackendAddress, DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
+        classify,
     },
     graph::ComponentError,
     net::body::media_type,
@@ -133,6 +134,10 @@ impl PyroscopeBackend {
 }
 
 impl Destination for PyroscopeBackend {
+    fn address(&self) -> BackendAddress {
+        self.pusher.address.clone()
+    }
+
     fn url(&self, _: Signal) -> Option<&Uri> {
         self.pusher.url().ok()
     }

@@ -7,7 +7,7 @@ use data_encoding::HEXLOWER;
 use engine::{
     batch::Tenant,
     boxed,
-    delivery::{DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
+    delivery::{BackendAddress, DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
     graph::ComponentError,
     net::tenant::TENANT_HEADER,
 };
@@ -229,8 +229,29 @@ pub fn default_tenant_header(name: &str) -> Result<Option<HeaderValue>, Argument
         .and_then(|name| HeaderValue::from_str(name).ok()))
 }
 
+/// Identifies a backend by its URL, user name and tenant header. Other headers can differ between
+/// nodes that write to the same place.
+pub fn backend_address(
+    url: Option<Uri>,
+    client: &HttpClientArguments,
+    headers: &HeaderMap,
+) -> BackendAddress {
+    let account = client
+        .basic_auth
+        .clone()
+        .map(|login| login.into_account_name());
+    let tenant = headers
+        .get(TENANT_HEADER)
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    BackendAddress {
+        urls: url.into_iter().collect(),
+        names: vec![account.unwrap_or_default(), tenant.unwrap_or_default()],
+    }
+}
+
 /// Sends requests to an endpoint.
 pub struct PushClient {
+    pub address: BackendAddress,
     client: HttpClient,
     url: Result<Uri, ArgumentError>,
     headers: HeaderMap,
@@ -251,6 +272,7 @@ impl PushClient {
         }
 
         Ok(Self {
+            address: backend_address(endpoint.url().ok(), &endpoint.client(), &headers),
             client: HttpClient::new(&endpoint.client())?,
             url: endpoint
                 .url()

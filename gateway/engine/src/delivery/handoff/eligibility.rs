@@ -39,10 +39,13 @@ pub(super) fn may_move(services: &Services, queue: &str) -> bool {
 /// A hash that is equal on two nodes if a destination has the same backend on both. `None` if
 /// the backends cannot be compared.
 pub(super) fn backend_fingerprint(services: &Services, destination: &str) -> Option<u64> {
-    let endpoint = EndpointReference::for_destination(services.wal(), destination);
-    let address = services.queues().address_of(destination)?;
+    // The queues of an edited endpoint are delivered by its successor.
+    let sender = EndpointReference::for_destination(services.wal(), destination)
+        .and_then(|endpoint| endpoint.name_in(services.wal(), destination));
+    let address = services
+        .queues()
+        .address_of(sender.as_deref().unwrap_or(destination))?;
     let host = services.cluster().advertised_ip();
-    let seed = endpoint.map_or(0, |endpoint| endpoint.fingerprint);
     // Peers receive the hash, from which a weak password could be guessed.
     let urls = address
         .urls
@@ -50,7 +53,7 @@ pub(super) fn backend_fingerprint(services: &Services, destination: &str) -> Opt
         .map(|url| stable_url(&qualify_url(url, host)));
     Some(
         urls.chain(address.names)
-            .fold(seed, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed)),
+            .fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed)),
     )
 }
 

@@ -72,12 +72,19 @@ struct InboxState {
 /// The local destination that corresponds to one of the source.
 #[derive(Debug)]
 struct DestinationLookup {
-    source: (String, Option<EndpointReference>),
+    source: SourceDestination,
     name: Arc<str>,
-    backend: Option<u64>,
     /// The totals of its queues, if it drops its oldest data at a limit.
     evicting: Option<wal::QueueStats>,
     expires: Instant,
+}
+
+/// A destination as the leaving node describes it.
+#[derive(Debug, PartialEq, Eq)]
+struct SourceDestination {
+    name: String,
+    endpoint: Option<EndpointReference>,
+    backend: Option<u64>,
 }
 
 impl HandoffInbox {
@@ -182,15 +189,16 @@ impl HandoffInbox {
                 wal::Pool::Staging,
             )
         } else {
-            let source = (destination.to_owned(), chunk.endpoint);
+            let source = SourceDestination {
+                name: destination.to_owned(),
+                endpoint: chunk.endpoint,
+                backend: chunk.backend,
+            };
             let lookup = match state.last_lookup.take() {
                 Some(last) if last.source == source && Instant::now() < last.expires => last,
                 _ => self.look_up(source)?,
             };
             let lookup = state.last_lookup.insert(lookup);
-            if chunk.backend.is_some() && chunk.backend != lookup.backend {
-                return Err(InboxError::UnknownDestination(destination.to_owned()));
-            }
             if let Some(totals) = &mut lookup.evicting {
                 reserve_capacity(totals, records)?;
             }
@@ -222,14 +230,18 @@ impl HandoffInbox {
         name.ok_or_else(|| InboxError::UnknownDestination(destination.to_owned()))
     }
 
-    fn look_up(
-        &self,
-        source: (String, Option<EndpointReference>),
-    ) -> Result<DestinationLookup, InboxError> {
-        let name: Arc<str> = self.local_name(&source.0, source.1)?.into();
-        if !self.services.queues().destinations().contains(&name) {
-            return Err(InboxError::UnknownDestination(source.0));
+    fn look_up(&self, source: SourceDestination) -> Result<DestinationLookup, InboxError> {
+        let name: Arc<str> = match self.local_name(&source.name, source.endpoint) {
+            // Endpoints that differ in a header or a password can still have the same backend.
+            Err(_) if source.backend.is_some() => source.name.as_str().into(),
+            name => name?.into(),
+        };
+        let has_same_backend = source.backend.is_none()
+            || source.backend == backend_fingerprint(&self.services, &name);
+        if !has_same_backend || !self.services.queues().destinations().contains(&name) {
+            return Err(InboxError::UnknownDestination(source.name));
         }
+
         let evicts = |stats: &wal::QueueStats| stats.limits.policy == wal::Policy::DropOldest;
         let queues =
             self.services.wal().iter_queues().filter(|stats| {
@@ -245,7 +257,6 @@ impl HandoffInbox {
         });
         Ok(DestinationLookup {
             source,
-            backend: backend_fingerprint(&self.services, &name),
             name,
             evicting: totals.filter(evicts),
             expires: Instant::now() + LOOKUP_LIFETIME,

@@ -8,7 +8,7 @@ use engine::{
     batch::{Codec, CodecError, OtlpFrame, Tenant, index_cache, offload},
     boxed,
     delivery::{
-        DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
+        BackendAddress, DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
         classify::{
             exemplars::newest_samples,
             rejections::{DEDUPLICATED, ValidItemsOutcome},
@@ -27,7 +27,7 @@ use protos::prometheus::{
 };
 use support::blocks::{
     http_client::{HttpClient, RequestError},
-    push_endpoint::{default_tenant_header, no_response, retry_attempt},
+    push_endpoint::{backend_address, default_tenant_header, no_response, retry_attempt},
 };
 use tokio::time::{Instant, timeout};
 
@@ -57,6 +57,7 @@ pub(super) struct RemoteWriteBackend {
     lacks_url: Option<String>,
     /// Headers that are not forwarded on a redirect to another host.
     headers: HeaderMap,
+    address: BackendAddress,
     /// Whether the configuration sets the tenant header.
     names_tenant: bool,
     limit: Duration,
@@ -113,6 +114,7 @@ impl RemoteWriteBackend {
         let url = endpoint.uri();
 
         Ok(Self {
+            address: backend_address(url.as_ref().ok().cloned(), &client, &headers),
             client: HttpClient::new(&client)?,
             uplink: endpoint.link.uplink(),
             lacks_url: url.as_ref().err().map(|why| format!("url {why}")),
@@ -406,6 +408,10 @@ impl RemoteWriteBackend {
 }
 
 impl Destination for RemoteWriteBackend {
+    fn address(&self) -> BackendAddress {
+        self.address.clone()
+    }
+
     fn url(&self, _: engine::batch::Signal) -> Option<&Uri> {
         Some(&self.url)
     }
