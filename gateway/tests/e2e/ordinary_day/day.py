@@ -107,7 +107,11 @@ class OrdinaryDay:
     def wait_for_rollout(self) -> Iterator[str]:
         # A gateway that has restarted lists an agent only after its next poll.
         deadline = max(self.rollout_deadline, self.restarts[-1].ended + TIMEOUT)
-        while set((verdicts := self.deployment.fleet_verdicts()).values()) != {"verified"}:
+        while True:
+            verdicts = self.deployment.fleet_verdicts()
+            # Only a trial that has run reports the volume.
+            if all(verdict.startswith("verified volume") for verdict in verdicts.values()):
+                return
             if time.time() > deadline:
                 yield f"the fleet did not verify the harmless change: {verdicts}"
                 return
