@@ -41,9 +41,8 @@ jobs:
   push:
     needs: [test, package, compose]
     runs-on: ubuntu-24.04
-    permissions:
-      contents: read
-      packages: write
+    env:
+      REGISTRY: ${{ vars.REGISTRY }}
     steps:
       - uses: actions/checkout@v5
       - uses: azure/setup-helm@v4
@@ -56,8 +55,8 @@ jobs:
         run: |
           {
             echo "VERSION=${GITHUB_REF_NAME#v}"
-            echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}"
-            echo "CHARTS=oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+            echo "IMAGE=${REGISTRY:?set the repository variable REGISTRY}/${GITHUB_REPOSITORY,,}"
+            echo "CHARTS=oci://$REGISTRY/${GITHUB_REPOSITORY_OWNER,,}/charts"
           } >>"$GITHUB_ENV"
       - name: Check the image's version and commit
         run: |
@@ -70,13 +69,14 @@ jobs:
           helm template "corten-$VERSION.tgz" | grep -F "image: \"$IMAGE:$VERSION\""
       - name: Push the image and the chart
         run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          docker login "$REGISTRY" --username "$USERNAME" --password-stdin <<<"$TOKEN"
+          helm registry login "$REGISTRY" --username "$USERNAME" --password-stdin <<<"$TOKEN"
           docker tag "corten:$VERSION" "$IMAGE:$VERSION"
           docker push "$IMAGE:$VERSION"
           helm push "corten-$VERSION.tgz" "$CHARTS"
         env:
-          TOKEN: ${{ github.token }}
+          USERNAME: ${{ secrets.REGISTRY_USERNAME }}
+          TOKEN: ${{ secrets.REGISTRY_TOKEN }}
 
   publish:
     needs: push
