@@ -99,7 +99,7 @@ async fn cluster_lists_members_with_and_without_a_commit() {
     })
     .await;
 
-    let (_, page) = gateway.get("/cluster", &[]).await;
+    let (_, page) = gateway.get("/clustering", &[]).await;
     let mut command = corten();
     command.args(["cluster", "status", &format!("--server={}", gateway.admin)]);
     let run = tokio::task::spawn_blocking(move || capture(&mut command));
