@@ -10,6 +10,7 @@ runs:
         rustup component add clippy rustfmt
         apt-get update -qq
         apt-get install -y -qq --no-install-recommends default-jdk-headless iproute2 iptables maven python3-venv zstd
+        bash .ci/tools
     - uses: actions/setup-go@v6
       with:
         go-version: stable
