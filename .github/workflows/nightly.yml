@@ -99,3 +99,7 @@ jobs:
       - run: docker build --file gateway/Dockerfile --target alloy --tag corten-alloy .
       - run: docker run --detach --name alloy --user 473 corten-alloy
       - run: timeout 60 sh -c 'until docker exec alloy corten queue list; do sleep 1; done'
+      - run: docker compose up --build --detach
+      - run: examples/compose/check.sh
+      - if: failure()
+        run: docker compose logs --tail 200
