@@ -12,6 +12,7 @@ mod options;
 mod pending;
 mod rebalance;
 mod records;
+mod unassigned;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -120,7 +121,7 @@ pub async fn run(
     handler: &impl RecordHandler,
     stop: &CancellationToken,
 ) -> Result<(), KafkaError> {
-    // A member also ends when its certificates change or a topic gains partitions.
+    // A member also ends when its certificates change, or to start a rebalance.
     while !stop.is_cancelled() {
         // The member's thread has no runtime on which to open the tunnel.
         settings.current_tls()?;

@@ -3,6 +3,7 @@
 Arguments after the first two select tests by name.
 """
 
+import contextlib
 import json
 import signal
 import sys
@@ -11,7 +12,7 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import NewPartitions
 from fixture import EARLIEST, Fixture, finish, items, logs, traces
 from proxy import FETCH, LIST_OFFSETS, BrokerProxy
@@ -90,6 +91,28 @@ def added_partitions_are_read(test: Fixture) -> None:
             sent += items(f"{topic}{partition}")
             test.produce([traces(sent[-1:])], topic, partition=partition)
             test.expect_received(sent)
+
+
+@CONCURRENT.append
+def unassigned_topic_starts_a_rebalance(test: Fixture) -> None:
+    other_topic = f"{test.name}_other"
+    test.create()
+    test.create(other_topic)
+    test.produce(FIRST)
+    # This leader omits the topic, as one does whose coordinator has outdated metadata.
+    config = test.client_config | {"group.id": test.name, "topic.blacklist": f"^{test.name}$"}
+    with contextlib.closing(Consumer(config)) as leader:
+        leader.subscribe([other_topic])
+
+        def has_joined(times: int) -> bool:
+            leader.poll(0)
+            return test.tier.log(test.name).count("joined the consumer group") >= times
+
+        until("the leader has joined", lambda: leader.poll(0) is None and leader.assignment())
+        test.start(test.receiver(EARLIEST + '\ngroup_rebalance_strategy = "range"'))
+        until("the receiver has joined again", lambda: has_joined(2))
+        test.expect_log("no group member reads", test.name)
+    test.expect_received(FIRST)
 
 
 @CONCURRENT.append

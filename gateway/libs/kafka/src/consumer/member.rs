@@ -22,6 +22,7 @@ use super::{
     pending::PendingBatch,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
     records::poll_batch,
+    unassigned::find_unassigned_topic,
 };
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
@@ -35,6 +36,10 @@ const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The same interval while no topic matches.
 const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long after an assignment every topic must have a reader. A cooperative rebalance leaves
+/// partitions without one until their previous owner has revoked them.
+const ASSIGNMENT_CHECK_DELAY: Duration = Duration::from_secs(30);
 
 /// How often to retry a failed lookup of initial offsets.
 const INITIAL_OFFSET_INTERVAL: Duration = Duration::from_secs(2);
@@ -192,6 +197,7 @@ impl GroupMember {
     fn consume(&mut self) -> Result<(), KafkaError> {
         let mut last_commit = Instant::now();
         let mut next_lookup = Instant::now();
+        let mut assigned_at = None;
         while !self.stop.is_cancelled()
             && !self.events.is_closed()
             && self.settings.current_tls()? == self.tls
@@ -216,6 +222,7 @@ impl GroupMember {
             match self.consumer.context().role.take() {
                 Some(Rebalance::Assign(list)) => {
                     self.assign(&list)?;
+                    assigned_at = Some(Instant::now());
                     // librdkafka has joined again for the new partitions, but only the group's leader can
                     // start a rebalance that way, and it may read other topics. Leaving starts one.
                     if self.refresh_partition_counts() {
@@ -227,6 +234,10 @@ impl GroupMember {
             }
             self.start_unresolved_partitions()?;
 
+            let settled = assigned_at.take_if(|at| at.elapsed() >= ASSIGNMENT_CHECK_DELAY);
+            if settled.is_some() && self.has_unassigned_topic() {
+                break;
+            }
             if let Some((code, reason)) = self.consumer.client().fatal_error() {
                 return Err(KafkaError::new(code, reason));
             }
@@ -412,6 +423,34 @@ impl GroupMember {
         }
         self.report_missing_topics();
         has_grown
+    }
+
+    /// Returns whether the group must rebalance, because no member reads a subscribed topic.
+    fn has_unassigned_topic(&self) -> bool {
+        let mut candidates: BTreeSet<&str> = self.topics.iter().map(String::as_str).collect();
+        for partition in self.assigned.keys() {
+            candidates.remove(&*partition.topic);
+        }
+
+        let group = &self.options.group;
+        match find_unassigned_topic(&self.consumer, group, candidates, COUNT_TIMEOUT) {
+            Ok(None) => false,
+            Ok(Some(topic)) => {
+                tracing::warn!(
+                    group,
+                    topic,
+                    "no group member reads this Kafka topic; joining again"
+                );
+                true
+            }
+            Err(error) => {
+                tracing::warn!(
+                    group,
+                    "failed to check the Kafka group's assignment: {error}"
+                );
+                false
+            }
+        }
     }
 
     fn poll(&mut self) -> BTreeMap<PartitionId, FetchedRecords> {
