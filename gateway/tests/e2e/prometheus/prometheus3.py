@@ -148,27 +148,27 @@ class ModelTest(PrometheusTest):
 
     def test_timestamp_errors(self) -> None:
         self.start_prometheus()
-        self.check_timestamp(-1, "out_of_order Refused Stale")
-        self.check_timestamp(-120, "out_of_order Refused Expired")
-        self.check_timestamp(120, "too_far_in_future Refused Item")
-        self.check_write(encode_v1([("up", self.now)], value=2), "out_of_order Refused Stale")
+        self.check_timestamp(-1, "out_of_order RolledBack Stale")
+        self.check_timestamp(-120, "out_of_order RolledBack Expired")
+        self.check_timestamp(120, "too_far_in_future RolledBack Premature")
+        self.check_write(encode_v1([("up", self.now)], value=2), "out_of_order RolledBack Stale")
 
     def test_sample_before_the_out_of_order_window(self) -> None:
         self.start_prometheus(window="90m")
-        self.check_timestamp(-120, "out_of_order Refused Expired")
+        self.check_timestamp(-120, "out_of_order RolledBack Stale")
 
     def test_invalid_histogram(self) -> None:
         self.start_prometheus()
         # The count of -1 is encoded in its bucket as a large positive number.
         series = label("__name__", "latency") + histogram(-1, 1, self.now)
-        self.check_write(field(1, series), "invalid Refused Item")
+        self.check_write(field(1, series), "invalid RolledBack Item")
 
     def test_translation_errors(self) -> None:
         self.start_prometheus()
         delta = build_sum("jobs", self.now, DELTA)
-        self.check_export([delta], "Interrupted")
-        self.check_export([{"name": "jobs", "gauge": {}}], "Interrupted")
-        self.check_export([delta, build_sum("up", self.now - 120 * MINUTE)], "out_of_order Refused Expired")
+        self.check_export([delta], "invalid RolledBack MetricType")
+        self.check_export([{"name": "jobs", "gauge": {}}], "invalid RolledBack EmptyMetric")
+        self.check_export([delta, build_sum("up", self.now - 120 * MINUTE)], "out_of_order RolledBack Expired")
 
     def test_remote_write_2_counts_the_stored_samples(self) -> None:
         self.start_prometheus()
