@@ -84,9 +84,15 @@ def main(program: str, exporter: str, pattern: str = "") -> int:
             config = Path(folder, "config.yml")
             group = {"name": "{{.Comm}}", "cmdline": [pattern or OWN]}
             config.write_text(json.dumps({"process_names": [group]}))
+            # Each exporter has its own baseline, so no page fault may occur between their starts.
+            for process in running:
+                os.killpg(process.pid, signal.SIGSTOP)
+                os.waitpid(process.pid, os.WUNTRACED)
             ours = stack.enter_context(corten(program, "process", {}, MATCHER % json.dumps(pattern or OWN)))
             flags = ("-children", "-threads", "-gather-smaps", f"-config.path={config}")
             theirs = stack.enter_context(original(exporter, *flags, listen="-web.listen-address=127.0.0.1:{port}"))
+            for process in running:
+                os.killpg(process.pid, signal.SIGCONT)
             # Both count from their first scrape. Processes started later count from their start.
             time.sleep(1)
             if not pattern:
@@ -95,7 +101,7 @@ def main(program: str, exporter: str, pattern: str = "") -> int:
             found, there = compare_live(ours, theirs, KNOWN, slack=0.2)
         finally:
             for process in running:
-                os.killpg(process.pid, signal.SIGTERM)
+                os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
     return tell(found, KNOWN, there)
 
