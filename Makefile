@@ -253,7 +253,7 @@ fleet: optimised
 	CGO_ENABLED=0 go build -C $(E2E)/fleet/client -buildvcs=false -o $(TOOLS)/fleet-client .
 	PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/fleet/check.py $(CORTEN) $(TOOLS)/fleet-client $(ARGS)
 
-kafka-upgrade: tested
+kafka-upgrade: tested $(if $(OLD),,tools)
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(RECENT_COMMITS))
 	for old in $(abspath $(or $(filter-out $(addprefix %,$(EARLY_COMMITS)),$(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
 	  $(E2E)/kafka/run-log upgrade $(TESTED) $$old; done
@@ -296,13 +296,13 @@ scrapers: tested
 	mvn -q -f $(E2E)/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(SCRAPED)/kafka
 	KAFKA_JARS=$(SCRAPED)/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin $(E2E)/scrapers/run $(TESTED)
 
-upgrade: tested
+upgrade: tested $(if $(OLD),,tools)
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
 	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) \
 	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
 	for old in $(or $(lastword $(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)); do \
 	  PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $$old; done
 
-zones: tested
+zones: tested $(if $(OLD),,tools)
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
 	$(E2E)/prometheus/run $(TESTED) zones $(abspath $(lastword $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)))) $(ARGS)
