@@ -227,9 +227,12 @@ async fn check_reload(node: &TestNode, example: &ReferenceExample) -> Result<(),
         !node.metrics().contains(&own)
             || !node.engine.leaving().await.is_empty() && has_queued(node)
     };
-    require(wait_until(is_gone).await, || {
-        "its metrics remain after it was removed".into()
-    })
+    // Published exports can contain its port, and hold it until the engine has processed them.
+    let is_gone = tokio::select! {
+        is_gone = wait_until(is_gone) => is_gone,
+        () = node.engine.follow() => false,
+    };
+    require(is_gone, || "its metrics remain after it was removed".into())
 }
 
 fn has_queued(node: &TestNode) -> bool {
