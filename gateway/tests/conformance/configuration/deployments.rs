@@ -4,6 +4,7 @@ use std::{collections::HashMap, fs, io::Read, path::Path, process::Command, sync
 
 use axum::{Router, body::Bytes};
 use base64::{Engine, prelude::BASE64_STANDARD};
+use config::fleet::FleetListing;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -128,7 +129,7 @@ impl Site {
         variables
     }
 
-    /// Reads an example. Only its ports and paths change, and it listens only on loopback.
+    /// Reads an example. Only its ports, paths and agent ID change, and it listens only on loopback.
     fn read_example(&self, file: &str, ports: &HashMap<&str, String>) -> String {
         let text = fs::read_to_string(format!("{EXAMPLES}/deployment/{file}")).unwrap();
         let is_end = |character: char| !character.is_ascii_digit();
@@ -144,6 +145,7 @@ impl Site {
                 &format!("\"true\" = \"{PUBLIC_HOST}"),
             )
             .replace("0.0.0.0", "127.0.0.1")
+            .replace("id  = constants.hostname", "id = sys.env(\"HOSTNAME\")")
             .replace("tls/", &format!("{directory}/tls/"))
             .replace("filename = \"", &format!("filename = \"{directory}/"))
             .replace("targets/", &format!("{directory}/"))
@@ -157,8 +159,7 @@ impl Site {
             self.agent_ports.clone()
         };
         let config = self.read_example(&format!("{name}.alloy"), &ports);
-        let directory = self.directory.path().join(name);
-        fs::create_dir(&directory).unwrap();
+        let directory = tempfile::tempdir_in(&self.directory).unwrap().keep();
         let variables: Vec<_> = variables.iter().map(|(k, v)| (&**k, &**v)).collect();
         let gateway = Gateway::start_in(&directory, &config, flags, &variables).await;
         ExampleNode {
@@ -187,11 +188,18 @@ impl Site {
         self.run("gateway", &flags, &variables).await
     }
 
-    async fn run_managed_agent(&self, gateway: &ExampleNode) -> ExampleNode {
+    async fn run_managed_agent(&self, gateway: &ExampleNode, host: &str) -> ExampleNode {
         let variables = self.read_example("hybrid.env", &gateway.ports);
         let variables = variables.lines().filter_map(|line| line.split_once('='));
+        let variables = variables.chain([("HOSTNAME", host)]);
         let variables: Vec<_> = variables.map(|(k, v)| (k.into(), v.into())).collect();
         let agent = self.run("managed", &[], &variables).await;
+        let listed = format!(r#""id":"{host}""#);
+        gateway
+            .gateway
+            .until("/api/v0/fleet", &listed)
+            .await
+            .unwrap();
         gateway
             .gateway
             .until("/fleet", "loaded, delivery unverified")
@@ -312,10 +320,30 @@ async fn gateway_tier_delivers_all_signals() {
 async fn hybrid_delivers_all_signals() {
     let site = Site::start(false).await;
     let gateway = site.run_gateway(&[]).await;
-    let agent = site.run_managed_agent(&gateway).await;
+    let agent = site.run_managed_agent(&gateway, "edge-1").await;
     agent.send_all_signals("127.0.0.1", &[AS_SHOP], 200).await;
     site.expect(&FROM_APPLICATIONS, &agent).await;
     site.expect(&FROM_HOST, &agent).await;
+}
+
+#[tokio::test]
+async fn gateway_has_one_canary_among_two_agents() {
+    for (listed, canary, other) in [("", "edge-1", "edge-2"), ("web-1, db-1", "db-1", "db-2")] {
+        let site = Site::start(false).await;
+        let variable = ("CANARY_IDS".to_owned(), listed.to_owned());
+        let node = site.run_gateway(&[variable]).await;
+        for id in [canary, other] {
+            let agent = site.run_managed_agent(&node, id).await;
+            // The agents use the same ports.
+            agent.gateway.kill().await.unwrap();
+        }
+
+        let (_, body) = node.gateway.get("/api/v0/fleet").await.unwrap();
+        let listings: Vec<FleetListing> = serde_json::from_str(&body).unwrap();
+        let edges = listings[0].edges.iter();
+        let roles: HashMap<_, _> = edges.map(|edge| (&*edge.id, edge.is_canary)).collect();
+        assert_eq!(roles, HashMap::from([(canary, true), (other, false)]));
+    }
 }
 
 #[tokio::test]
@@ -359,7 +387,7 @@ async fn gateway_with_backend_passwords_admits_only_agents_and_loopback() {
         tokio::net::TcpStream::connect(address).await.unwrap_err();
     }
 
-    let agent = site.run_managed_agent(&gateway).await;
+    let agent = site.run_managed_agent(&gateway, "edge-1").await;
     agent.send_all_signals("127.0.0.1", &[], 200).await;
     site.expect(&FROM_APPLICATIONS, &gateway).await;
     site.expect_fallback(&FROM_APPLICATIONS, &gateway).await;
