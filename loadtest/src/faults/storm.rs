@@ -30,12 +30,17 @@ const DELAY: RetryHint = RetryHint::Seconds(2.0);
 /// The delay as a date. Dates have whole seconds, so it can be up to one second shorter.
 const DATE: RetryHint = RetryHint::Date(Duration::from_secs(3));
 
-/// The part of the delay in which no request may arrive, allowing for requests in flight.
-const QUIET: Duration = Duration::from_millis(1200);
+/// Slightly less than the shortest delay, so that no request may be sent twice in this time.
+const DELAY_WINDOW: Duration = Duration::from_millis(1900);
 
-/// Requests tolerated during the delay: one per queue (three signals, two tenants). An idle queue
-/// learns of a refusal later than the others.
-const STRAGGLERS: usize = 6;
+/// The time from the start of a storm by which every queue backs off as a whole.
+const BACKED_OFF_AFTER: Duration = Duration::from_secs(4);
+
+/// Three signals of two tenants.
+const QUEUES: usize = 6;
+
+/// At first, only the refused request waits. A queue backs off once this many more have failed.
+const REQUESTS_BEFORE_BACKOFF: usize = 4;
 
 /// Time limit for the backlog to drain once the backend accepts data again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
@@ -145,7 +150,7 @@ async fn run_storm(
     harness.wait(BEFORE).await?;
     let before = DESTINATIONS.map(|one| count_refusals(harness, one));
     // Fixed in advance, so that a late wakeup does not count retries that follow the delay.
-    let quiet_until = Instant::now() + IN_FLIGHT_TIME + QUIET;
+    let first_delay_end = Instant::now() + DELAY_WINDOW;
 
     for protocol in DESTINATIONS {
         let fault = BackendFault::Refuse((kind.refusal)());
@@ -160,18 +165,28 @@ async fn run_storm(
         harness.allow_recent_deliveries_again();
     }
 
-    let quiet = Instant::now()..quiet_until;
     if kind.quiet {
-        harness.wait(QUIET).await?;
+        let first = Instant::now()..first_delay_end;
+        let later = start + BACKED_OFF_AFTER..start + BACKED_OFF_AFTER + DELAY_WINDOW;
+        harness
+            .wait(later.end.saturating_duration_since(Instant::now()))
+            .await?;
+
+        let limits = [
+            ("the first", first, QUEUES * REQUESTS_BEFORE_BACKOFF),
+            ("a later", later, QUEUES),
+        ];
         for protocol in DESTINATIONS {
             let requests = harness.test_bed.backend(protocol)?.recent_requests();
-            let arrived = requests.iter().filter(|at| quiet.contains(*at)).count();
-            outcome.require(arrived <= STRAGGLERS, || {
-                format!(
-                    "{arrived} requests reached {protocol} during the delay of {}",
-                    kind.name
-                )
-            });
+            for (name, window, limit) in &limits {
+                let arrived = requests.iter().filter(|at| window.contains(*at)).count();
+                outcome.require(arrived <= *limit, || {
+                    format!(
+                        "{arrived} requests reached {protocol} during {name} delay of {}",
+                        kind.name
+                    )
+                });
+            }
         }
     }
     harness
