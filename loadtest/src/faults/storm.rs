@@ -42,6 +42,9 @@ const QUEUES: usize = 6;
 /// At first, only the refused request waits. A queue backs off once this many more have failed.
 const REQUESTS_BEFORE_BACKOFF: usize = 4;
 
+/// The data can be the cause of a 503, so one probe of each kind precedes the retry after the delay.
+const PROBES: usize = 3;
+
 /// Time limit for the backlog to drain once the backend accepts data again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
@@ -172,9 +175,14 @@ async fn run_storm(
             .wait(later.end.saturating_duration_since(Instant::now()))
             .await?;
 
+        let probes = if (kind.refusal)().http == 503 {
+            PROBES
+        } else {
+            0
+        };
         let limits = [
             ("the first", first, QUEUES * REQUESTS_BEFORE_BACKOFF),
-            ("a later", later, QUEUES),
+            ("a later", later, QUEUES * (1 + probes)),
         ];
         for protocol in DESTINATIONS {
             let requests = harness.test_bed.backend(protocol)?.recent_requests();
