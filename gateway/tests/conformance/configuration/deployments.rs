@@ -338,6 +338,11 @@ async fn gateway_has_one_canary_among_two_agents() {
             agent.gateway.kill().await.unwrap();
         }
 
+        let change =
+            site.read_example("agent.alloy", &site.agent_ports) + "loki.echo \"new\" { }\n";
+        fs::write(site.directory.path().join("next.alloy"), change).unwrap();
+        node.gateway.until("/fleet", "(canary)").await.unwrap();
+
         let (_, body) = node.gateway.get("/api/v0/fleet").await.unwrap();
         let listings: Vec<FleetListing> = serde_json::from_str(&body).unwrap();
         let edges = listings[0].edges.iter();
