@@ -1,11 +1,12 @@
 """Runs the real backends, each as one process on loopback with its own data directory."""
 
 import os
-import socket
 import subprocess
 import time
 import urllib.error
 import urllib.request
+
+from ports import free_ports
 
 PATIENCE = 90  # seconds until a process is ready
 
@@ -83,9 +84,7 @@ analytics: {{reporting_enabled: false}}
 
 
 def free_port():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
+    return free_ports(1)[0]
 
 
 class Process:

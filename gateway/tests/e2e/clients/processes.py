@@ -10,12 +10,12 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
+from ports import free_ports
+
 
 def free_port() -> int:
     """Returns an unused port."""
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        return server.getsockname()[1]
+    return free_ports(1)[0]
 
 
 def get(url: str) -> str:

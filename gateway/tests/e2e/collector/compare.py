@@ -8,7 +8,6 @@ import http.client
 import http.server
 import json
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -19,6 +18,7 @@ from typing import Any
 
 from items import differences, gather
 from known import KNOWN
+from ports import free_ports
 from scenarios import SCENARIOS, Scenario
 from telemetry import Generator, Json
 
@@ -47,8 +47,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 def free() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as one:
-        return one.getsockname()[1]
+    return free_ports(1)[0]
 
 
 def configuration(scenario: Scenario, port: int, sink: int) -> Json:

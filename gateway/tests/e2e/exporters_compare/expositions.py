@@ -2,11 +2,12 @@
 
 import math
 import re
-import socket
 import time
 import urllib.error
 import urllib.request
 from dataclasses import dataclass, field
+
+from ports import free_ports
 
 Labels = frozenset[tuple[str, str]]
 
@@ -58,9 +59,7 @@ def scrape(url: str) -> Exposition:
 
 def free_port() -> int:
     """Returns an unused port."""
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        return int(server.getsockname()[1])
+    return free_ports(1)[0]
 
 
 def wait_for(url: str, seconds: float = 60) -> None:

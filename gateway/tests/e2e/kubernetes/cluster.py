@@ -4,7 +4,6 @@ import contextlib
 import datetime
 import http.server
 import json
-import socket
 import ssl
 import subprocess
 import threading
@@ -12,6 +11,8 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+
+from ports import free_ports
 
 PATIENCE = 60  # seconds
 # Endpoints cannot have loopback addresses, so `run` adds this one to its network namespace.
@@ -40,9 +41,7 @@ def until(what, done, patience=PATIENCE):
 
 def free():
     """Returns an unused port."""
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
+    return free_ports(1)[0]
 
 
 def now():

@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import sys
@@ -21,6 +20,7 @@ import urllib.parse
 import urllib.request
 
 from engine import CannotStart, Engine
+from ports import free_ports
 from skip import skip
 from wire import exemplar, field, histogram, label, sample, snappy
 
@@ -54,18 +54,8 @@ def request(moment, base):
     return body
 
 
-ASSIGNED_PORTS = set()
-
-
 def free():
-    """Returns a different free port on every call. The kernel can repeat a port that is not bound yet."""
-    while True:
-        with socket.socket() as one:
-            one.bind(("127.0.0.1", 0))
-            port = one.getsockname()[1]
-        if port not in ASSIGNED_PORTS:
-            ASSIGNED_PORTS.add(port)
-            return port
+    return free_ports(1)[0]
 
 
 class Process:

@@ -18,6 +18,7 @@ import threading
 import time
 import urllib.request
 
+from ports import free_ports as free
 from wire import fields, unsnap
 
 MESSAGES = 500
@@ -54,16 +55,6 @@ class Loki(http.server.BaseHTTPRequestHandler):
     def count(cls):
         with cls.lock:
             return sum(map(len, cls.lines.values()))
-
-
-def free(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for one in sockets:
-        one.bind(("127.0.0.1", 0))
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
 
 
 def until(what, done):

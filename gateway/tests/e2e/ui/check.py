@@ -10,7 +10,6 @@ import http.server
 import io
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,6 +20,7 @@ import zipfile
 from collections.abc import Callable
 
 from browser import Browser, Page
+from ports import free_ports
 
 PATIENCE = 60  # seconds
 CANARY = "CANARY"
@@ -62,11 +62,7 @@ OTHERS = [
 
 
 def free(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-    for one in sockets:
-        one.close()
-    return addresses
+    return [f"127.0.0.1:{port}" for port in free_ports(count)]
 
 
 class Backend(http.server.BaseHTTPRequestHandler):

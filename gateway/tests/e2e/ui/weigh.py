@@ -1,6 +1,6 @@
 """Measures the paint time and size of each page on a gateway with 500 components, as the median of ten visits.
 
-Usage: weigh.py CORTEN CHROMIUM
+Usage: PYTHONPATH=gateway/tests/e2e weigh.py CORTEN CHROMIUM
 """
 
 import statistics
