@@ -26,7 +26,7 @@ pub use fault::{BackendFault, ErrorStatus, RetryHint};
 
 use crate::{
     Error, client::OtlpProtocol, delivery::CheckLevel, error::ErrorContext,
-    oracle::DestinationHandle,
+    oracle::DestinationHandle, ports::RestartableListener,
 };
 use counts::Counters;
 use rate_limit::IngestionLimiter;
@@ -87,7 +87,7 @@ impl MockBackend {
     /// Starts listening.
     pub async fn start(options: BackendOptions) -> Result<Self, Error> {
         let operation = || format!("listen on {}", options.address);
-        let listener = TcpListener::bind(options.address)
+        let listener = RestartableListener::bind(options.address)
             .await
             .context(operation)?;
         let address = listener.local_addr().context(operation)?;
@@ -232,7 +232,7 @@ impl BackendState {
 /// again, which fails a pending injection.
 async fn run_listener(
     shared: Arc<BackendState>,
-    listener: TcpListener,
+    listener: RestartableListener,
     address: SocketAddr,
     mut wanted: watch::Receiver<bool>,
     opened: watch::Sender<bool>,
@@ -243,7 +243,7 @@ async fn run_listener(
         if !want {
             listener = None;
         } else if listener.is_none() {
-            let Ok(again) = TcpListener::bind(address).await else {
+            let Ok(again) = RestartableListener::bind(address).await else {
                 return;
             };
             listener = Some(again);
@@ -256,7 +256,7 @@ async fn run_listener(
                     return;
                 }
             }
-            stream = accept_connection(listener.as_ref()) => {
+            stream = accept_connection(listener.as_deref()) => {
                 shared.counters.connections.add(1);
                 let refused = shared.plan().fault == BackendFault::RefuseConnections;
                 if stream.set_zero_linger().is_err() || refused {

@@ -3,13 +3,14 @@
 use std::{
     fs::{File, OpenOptions},
     io,
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
-    ops::Range,
+    net::{Ipv4Addr, Shutdown, SocketAddr, UdpSocket},
+    ops::{Deref, Range},
 };
 
 use parking_lot::Mutex;
 use rand::Rng;
-use tokio::net::TcpSocket;
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::Error;
 
@@ -52,6 +53,32 @@ fn try_bind(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
+}
+
+/// The listener of a server that stops and later binds its address again. Closing a socket does not
+/// stop it listening while a child forked by another thread holds a copy, but a shutdown does.
+pub struct RestartableListener(TcpListener);
+
+impl RestartableListener {
+    /// Listens on an address, which must come from [`free`] if it is to be bound again.
+    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+        TcpListener::bind(address).await.map(Self)
+    }
+}
+
+impl Deref for RestartableListener {
+    type Target = TcpListener;
+
+    fn deref(&self) -> &TcpListener {
+        &self.0
+    }
+}
+
+impl Drop for RestartableListener {
+    fn drop(&mut self) {
+        // This fails only if the socket no longer listens.
+        drop(SockRef::from(&self.0).shutdown(Shutdown::Both));
+    }
 }
 
 struct PortBlock {
@@ -117,6 +144,17 @@ mod tests {
         let _copy = try_bind(address).unwrap();
         let _listener = std::net::TcpListener::bind(address).unwrap();
         assert!(!is_free(address.port()));
+    }
+
+    #[tokio::test]
+    async fn copy_of_a_dropped_listener_neither_accepts_nor_blocks_the_port() {
+        let address = free(1).unwrap()[0];
+        let listener = RestartableListener::bind(address).await.unwrap();
+        let _copy = SockRef::from(&*listener).try_clone().unwrap();
+        drop(listener);
+        let refusal = std::net::TcpStream::connect(address).unwrap_err();
+        assert_eq!(refusal.kind(), io::ErrorKind::ConnectionRefused);
+        RestartableListener::bind(address).await.unwrap();
     }
 
     #[test]

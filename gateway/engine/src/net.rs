@@ -46,3 +46,14 @@ pub use transport::{
     tls::{self, client_certificates, pinned, revocable_stream, verified_client},
     upload, url,
 };
+
+/// Returns a loopback address that refuses connections until a test listens on it. While the socket
+/// is open, the kernel does not assign its port to another test.
+#[cfg(test)]
+pub(crate) fn reserve_address() -> (tokio::net::TcpSocket, std::net::SocketAddr) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}

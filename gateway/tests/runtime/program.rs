@@ -925,7 +925,7 @@ async fn cross_site_request_cannot_reload() {
 #[tokio::test]
 async fn port_in_use_fails_a_reload_and_delays_readiness_at_startup() {
     let mut gateway = Gateway::start().await;
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = std::net::TcpListener::bind(free_address()).unwrap();
     let text = configuration(taken.local_addr().unwrap(), "basic");
     gateway.configure(&text);
     let (status, reason) = gateway.get("/-/reload").await;

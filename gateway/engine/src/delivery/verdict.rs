@@ -280,10 +280,8 @@ mod tests {
 
     #[tokio::test]
     async fn refused_connection_stores_nothing() {
-        use crate::net::{client, dial};
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = free.local_addr().unwrap();
-        drop(free);
+        use crate::net::{client, dial, reserve_address};
+        let (_reservation, address) = reserve_address();
         let client = client::PooledClient::new(client::ClientSettings {
             dial: dial::DialSettings::default(),
             idle_per_host: 1,

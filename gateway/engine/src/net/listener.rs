@@ -770,8 +770,9 @@ mod tests {
 
     #[tokio::test]
     async fn errors_name_the_address_and_the_fix() {
-        let claimed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = claimed.local_addr().unwrap().to_string();
+        let (_reservation, reserved) = crate::net::reserve_address();
+        let claimed = std::net::TcpListener::bind(reserved).unwrap();
+        let endpoint = reserved.to_string();
         let address = ListenAddress::new("tcp", &endpoint).unwrap();
         let listeners = ListenerRegistry::default();
         let error = listeners.open(&address).await.unwrap_err().to_string();
@@ -854,9 +855,8 @@ mod tests {
     #[tokio::test]
     async fn port_can_move_to_another_host_immediately() {
         let listeners = ListenerRegistry::default();
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let (_reservation, address) = crate::net::reserve_address();
+        let port = address.port();
         for kind in [ListenAddress::Tcp, ListenAddress::Udp] {
             for host in ["127.0.0.1", "localhost", "127.0.0.1"] {
                 let listener = listeners.open(&kind(format!("{host}:{port}"))).await;

@@ -479,11 +479,7 @@ mod tests {
     #[tokio::test]
     async fn unreachable_address_is_skipped() {
         let mut tasks = JoinSet::new();
-        let gone = TcpListener::bind("127.0.0.1:0")
-            .await
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let (_reservation, gone) = crate::net::reserve_address();
         let there = listen(&mut tasks).await;
         for balancing in [BalancingPolicy::RoundRobin, BalancingPolicy::PickFirst] {
             let peers = peers(balancing, &[gone, there]);

@@ -95,7 +95,7 @@ struct EndpointState {
 
 /// A running endpoint.
 pub(crate) struct MockEndpoint {
-    pub(crate) address: SocketAddr,
+    address: SocketAddr,
     shared: Arc<EndpointState>,
     serving: JoinHandle<()>,
 }

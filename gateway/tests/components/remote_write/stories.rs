@@ -175,11 +175,8 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
 #[tokio::test]
 async fn restart_during_outage_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    // An ephemeral port could be reused by another socket during the outage.
-    let backend = MockEndpoint::at(free_address()).await;
-    let address = backend.address;
-    let text = endpoint(&backend.url(), "");
-    drop(backend);
+    let address = free_address();
+    let text = endpoint(&format!("http://{address}/api/v1/push"), "");
     for run in 0..3 {
         let gateway = Gateway::start(directory.path(), &text).await;
         for moment in 0..10 {

@@ -10,6 +10,7 @@ use axum::{
     http::{Response, StatusCode, header},
 };
 use jiff::Timestamp;
+use loadtest::ports::RestartableListener;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{
@@ -64,8 +65,8 @@ pub struct MockApiServer {
 impl MockApiServer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = front.local_addr().unwrap();
+        let address = crate::free_address();
+        let front = RestartableListener::bind(address).await.unwrap();
         let behind = listener.local_addr().unwrap();
         let state: Arc<Mutex<ApiState>> = Arc::default();
         let changed = watch::channel(0).0;
@@ -158,7 +159,7 @@ impl MockApiServer {
     }
 
     pub async fn restart(&mut self) {
-        let front = TcpListener::bind(self.address).await.unwrap();
+        let front = RestartableListener::bind(self.address).await.unwrap();
         self.relay.spawn(pass_on(front, self.behind));
     }
 
@@ -221,7 +222,7 @@ impl MockApiServer {
 }
 
 /// Relays connections to `behind`. Dropping the future closes them.
-async fn pass_on(front: TcpListener, behind: SocketAddr) {
+async fn pass_on(front: RestartableListener, behind: SocketAddr) {
     let mut connections = JoinSet::new();
     loop {
         let (mut client, _) = front.accept().await.unwrap();

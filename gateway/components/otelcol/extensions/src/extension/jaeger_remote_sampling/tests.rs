@@ -7,7 +7,7 @@ use engine::{
 use http_body_util::BodyExt;
 use serde_json::{Value as Json, json};
 use support::testing::decode;
-use tokio::net::TcpListener;
+use tokio::net::TcpSocket;
 
 use super::*;
 
@@ -31,9 +31,11 @@ fn decode_arguments(text: &str) -> Arguments {
 
 #[tokio::test]
 async fn proxies_remote_strategies() {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = free.local_addr().unwrap();
-    drop(free);
+    // While this socket is open, the kernel does not assign its port to another test.
+    let reservation = TcpSocket::new_v4().unwrap();
+    reservation.set_reuseaddr(true).unwrap();
+    reservation.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = reservation.local_addr().unwrap();
     let text = format!("grpc {{ endpoint = \"{address}\" }}\nsource {{ content = `{SHOP}` }}");
     let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
     let ctx = ComponentContext::alone("otelcol.extension.jaeger_remote_sampling.first", services);
