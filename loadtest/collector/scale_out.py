@@ -154,11 +154,8 @@ class MeasuredCluster:
 @contextmanager
 def open_cluster(binary: str, size: int, names: list[str], backend: Backend) -> Iterator[MeasuredCluster]:
     """Runs a cluster with one pipeline for each workload."""
-    free: set[int] = set()
-    while len(free) < size * (2 + len(names)):
-        free.add(find_free_port())
-    ports = [{name: free.pop() for name in names} for _ in range(size)]
-    nodes = [Node(free.pop(), free.pop(), own[names[0]]) for own in ports]
+    ports = [{name: find_free_port() for name in names} for _ in range(size)]
+    nodes = [Node(find_free_port(), find_free_port(), own[names[0]]) for own in ports]
     url = f"http://127.0.0.1:{backend.server_port}"
     configurations = ["".join(configure_pipeline(TRAFFIC[name], own[name], name.replace("-", "_"), url) for name in names) for own in ports]
 

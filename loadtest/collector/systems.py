@@ -1,11 +1,16 @@
 """Configures Corten, the Collector and vmagent with the same pipeline."""
 
+import contextlib
 import json
+import random
 import socket
 from pathlib import Path
 from typing import NamedTuple
 
 from workloads import Workload
+
+# Below the ephemeral range, from which the kernel could assign a port to another socket before its server starts.
+UNASSIGNED_PORTS = iter(random.SystemRandom().sample(range(10000, 14000), 4000))
 
 
 class System(NamedTuple):
@@ -15,8 +20,11 @@ class System(NamedTuple):
 
 
 def find_free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Returns an unused port that no earlier call has returned."""
+    for port in UNASSIGNED_PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise SystemExit("no port from 10000 to 13999 is left; run fewer workloads or rounds")
 
 
 def build_collector_configuration(workload: Workload, directory: str, port: int, backend: str, gzip_level: int | None) -> str:

@@ -10,6 +10,7 @@ use corten::{
 use http::Version;
 use otelcol_exporters::exporter::otlphttp;
 use protos::{Signal, otlp::Message, response::PartialSuccess};
+use test_support::free_address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
@@ -236,10 +237,8 @@ async fn truncated_response_is_retried() {
 
 #[tokio::test]
 async fn connection_error_names_the_address() {
-    let backend = MockBackend::start(ok).await;
-    let address = backend.address;
-    let exporter = exporter(&backend, "", "");
-    drop(backend);
+    let address = free_address();
+    let exporter = arguments(&format!("client {{ endpoint = \"http://{address}\" }}")).unwrap();
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(word(&verdict), "retry");
     assert!(

@@ -1,6 +1,6 @@
 """Sends the same requests through Corten and OpenTelemetry Collector 0.165, and compares the output.
 
-Usage: compare.py CORTEN COLLECTOR [SCENARIO...]
+Usage: PYTHONPATH=gateway/tests/e2e compare.py CORTEN COLLECTOR [SCENARIO...]
 """
 
 import contextlib

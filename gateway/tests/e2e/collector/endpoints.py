@@ -1,6 +1,6 @@
 """Compares the receivers and exporters of Corten and the OpenTelemetry Collector.
 
-Usage: endpoints.py CORTEN COLLECTOR [SCENARIO...]
+Usage: PYTHONPATH=gateway/tests/e2e endpoints.py CORTEN COLLECTOR [SCENARIO...]
 """
 
 import contextlib

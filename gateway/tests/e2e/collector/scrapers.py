@@ -1,6 +1,6 @@
 """Compares the scraping receivers of Corten and the OpenTelemetry Collector.
 
-Usage: scrapers.py CORTEN COLLECTOR [SCENARIO...]
+Usage: PYTHONPATH=gateway/tests/e2e scrapers.py CORTEN COLLECTOR [SCENARIO...]
 """
 
 import http.server

@@ -1,6 +1,6 @@
 """Compares apache_exporter with Corten on the same Apache server.
 
-Usage: apache.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e apache.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, apache_exporter and apache2, which this script starts. Exits with 0 if all
 differences are known.

@@ -1,6 +1,6 @@
 """Compares blackbox_exporter with Corten by probing local servers.
 
-Usage: blackbox.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e blackbox.py CORTEN EXPORTER
 
 The arguments are the paths of corten and blackbox_exporter. Requires openssl, and dnsmasq for the DNS probes. Exits
 with 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Compares consul_exporter with Corten on the same Consul agent.
 
-Usage: consul.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e consul.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, consul_exporter and consul, which this script starts. Without SERVER, a mock
 simulates a two-node cluster. Exits with 0 if all differences are known.

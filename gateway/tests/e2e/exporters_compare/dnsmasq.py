@@ -1,6 +1,6 @@
 """Compares dnsmasq_exporter with Corten on the same dnsmasq server.
 
-Usage: dnsmasq.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e dnsmasq.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, dnsmasq_exporter and dnsmasq, which this script starts. Exits with 0 if all
 differences are known.

@@ -1,6 +1,6 @@
 """Compares elasticsearch_exporter with Corten on the same OpenSearch server.
 
-Usage: elasticsearch.py CORTEN EXPORTER JARS
+Usage: PYTHONPATH=gateway/tests/e2e elasticsearch.py CORTEN EXPORTER JARS
 
 CORTEN and EXPORTER are the paths of the programs. JARS is a directory with the OpenSearch 2 jars
 `org.opensearch:opensearch`, `org.opensearch.plugin:transport-netty4-client`, `org.apache.logging.log4j:log4j-core`

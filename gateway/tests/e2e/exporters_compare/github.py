@@ -1,6 +1,6 @@
 """Compares github-exporter with Corten on a mock GitHub API.
 
-Usage: github.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e github.py CORTEN EXPORTER
 
 The arguments are the paths of corten and github-exporter. Both use a server that this script starts, and neither
 contacts GitHub. Exits with 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Compares kafka_exporter with Corten on the same Kafka cluster.
 
-Usage: kafka.py CORTEN EXPORTER [JARS]
+Usage: PYTHONPATH=gateway/tests/e2e kafka.py CORTEN EXPORTER [JARS]
 
 EXPORTER is Grafana's fork of kafka_exporter, which Alloy embeds, built with `go build`. Kafka is downloaded from
 Maven or taken from the directory JARS. The cluster has two brokers, and one is stopped during the test. Exits with

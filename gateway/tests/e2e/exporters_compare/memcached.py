@@ -1,6 +1,6 @@
 """Compares memcached_exporter with Corten on the same memcached server.
 
-Usage: memcached.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e memcached.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, memcached_exporter and memcached, which this script starts. Exits with 0 if
 all differences are known.

@@ -1,6 +1,6 @@
 """Compares mongodb_exporter with Corten on a mock or real MongoDB server.
 
-Usage: mongodb.py CORTEN EXPORTER [URL]
+Usage: PYTHONPATH=gateway/tests/e2e mongodb.py CORTEN EXPORTER [URL]
 
 The arguments are the paths of corten and mongodb_exporter, and the URL of a server. Without URL, a wire-protocol
 mock simulates a primary, an arbiter, a standalone server and a router in turn. Exits with 0 if all differences are

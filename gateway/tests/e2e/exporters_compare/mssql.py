@@ -1,6 +1,6 @@
 """Compares sql_exporter with Corten on a mock SQL Server.
 
-Usage: mssql.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e mssql.py CORTEN EXPORTER
 
 The arguments are the paths of corten and sql_exporter. The mock implements the wire protocol and has fixed results
 for its queries. Exits with 0 if all differences are known.

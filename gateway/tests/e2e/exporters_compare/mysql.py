@@ -1,6 +1,6 @@
 """Compares mysqld_exporter with Corten on the same MariaDB server.
 
-Usage: mysql.py CORTEN EXPORTER [SERVER INSTALL]
+Usage: PYTHONPATH=gateway/tests/e2e mysql.py CORTEN EXPORTER [SERVER INSTALL]
 
 The arguments are the paths of corten and mysqld_exporter, and of mariadbd and mariadb-install-db if they are not in
 PATH. The script starts a server in a temporary directory, as the user mysql if run as root. Exits with 0 if all

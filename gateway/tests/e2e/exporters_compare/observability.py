@@ -1,6 +1,6 @@
 """Checks database observability on PostgreSQL and MariaDB under load and across a restart.
 
-Usage: observability.py CORTEN [BINARIES]
+Usage: PYTHONPATH=gateway/tests/e2e observability.py CORTEN [BINARIES]
 
 BINARIES is the directory with initdb and postgres, /usr/lib/postgresql/15/bin by default. The script starts the
 servers in temporary directories, as the users postgres and mysql if run as root. Exits with 0 if all log entries

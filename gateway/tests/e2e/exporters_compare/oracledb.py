@@ -1,6 +1,6 @@
 """Checks Corten against a mock Oracle Database, and compares it with Oracle's exporter if one is given.
 
-Usage: oracledb.py CORTEN [EXPORTER]
+Usage: PYTHONPATH=gateway/tests/e2e oracledb.py CORTEN [EXPORTER]
 
 EXPORTER is oracle-db-appdev-monitoring, built with the tag goora. Exits with 0 if Corten reports the tables'
 contents and nothing differs.

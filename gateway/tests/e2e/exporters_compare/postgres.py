@@ -1,6 +1,6 @@
 """Compares postgres_exporter with Corten on the same PostgreSQL server.
 
-Usage: postgres.py CORTEN EXPORTER [BINARIES]
+Usage: PYTHONPATH=gateway/tests/e2e postgres.py CORTEN EXPORTER [BINARIES]
 
 BINARIES is the directory with initdb and postgres, /usr/lib/postgresql/15/bin by default. The script starts a
 server in a temporary directory, as the user postgres if run as root. Exits with 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Compares ncabatoff's process-exporter with Corten on the same processes.
 
-Usage: process.py CORTEN EXPORTER [PATTERN]
+Usage: PYTHONPATH=gateway/tests/e2e process.py CORTEN EXPORTER [PATTERN]
 
 The arguments are the paths of corten and process-exporter, and a pattern for command lines. Without PATTERN, the
 script starts its own processes. Exits with 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Compares redis_exporter with Corten on the same Redis server.
 
-Usage: redis.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e redis.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, redis_exporter and redis-server. The script starts a server and a replica.
 Exits with 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Compares snmp_exporter with Corten on the same SNMP agent.
 
-Usage: snmp.py CORTEN EXPORTER SNMPD [FILE]
+Usage: PYTHONPATH=gateway/tests/e2e snmp.py CORTEN EXPORTER SNMPD [FILE]
 
 The arguments are the paths of corten, snmp_exporter, snmpd and an `snmp.yml`. Without FILE, both use the built-in
 modules. Exits with 0 if all differences are known.

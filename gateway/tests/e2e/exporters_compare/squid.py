@@ -1,6 +1,6 @@
 """Compares squid-exporter with Corten on the same Squid server.
 
-Usage: squid.py CORTEN EXPORTER [SERVER]
+Usage: PYTHONPATH=gateway/tests/e2e squid.py CORTEN EXPORTER [SERVER]
 
 The arguments are the paths of corten, squid-exporter 1.13 or later, and squid, which this script starts. Exits with
 0 if all differences are known.

@@ -1,6 +1,6 @@
 """Sends the same lines to statsd_exporter and Corten, and compares the metrics.
 
-Usage: statsd.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e statsd.py CORTEN EXPORTER
 
 The arguments are the paths of corten and statsd_exporter. Exits with 0 if all differences are known.
 """

@@ -1,6 +1,6 @@
 """Compares node_exporter with Corten on this machine.
 
-Usage: unix.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e unix.py CORTEN EXPORTER
 
 The arguments are the paths of corten and node_exporter. Both run their default collectors and some optional ones.
 Exits with 0 if all differences are known.

@@ -29,6 +29,7 @@ from pathlib import Path
 from cases import CASES, OMITTED, Case, Input
 from documents import geoip_database
 from payloads import NONCE, gelf_chunks
+from ports import free_ports
 from remote import ApiServer, kafka_broker, produce
 from wire import snappy
 
@@ -159,8 +160,7 @@ class Gateway:
 
 @contextlib.contextmanager
 def start(corten: str, case: Case, backend: Backend, api: ApiServer) -> Iterator[Gateway]:
-    with contextlib.ExitStack() as sockets:
-        port, grpc, admin = (sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3))
+    port, grpc, admin = free_ports(3)
     with tempfile.TemporaryDirectory() as directory:
         config, file, log = (Path(directory, name) for name in ("config.alloy", "input.log", "corten.log"))
         values = {"PORT": port, "GRPC": grpc, "SINK": f"127.0.0.1:{backend.server_port}", "FILE": file}

@@ -63,7 +63,7 @@ impl MockServer {
                 routing::post(handle_request),
             )
             .with_state(state.clone());
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(free_address()).await.unwrap();
         let url = format!("http://{}/fleet/", listener.local_addr().unwrap());
         let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let server = Self { url, state, task };
