@@ -25,6 +25,7 @@ from wire import field, label, sample, snappy, unsnap
 NODES = 3
 TARGETS = 12
 ITEMS = 6  # per request
+UNKNOWN_QUEUE = re.compile(r"not in the configuration.* component=(inherited|parked)-queue/")
 
 CONFIGURATION = """
 otelcol.receiver.otlp "in" {
@@ -248,6 +249,16 @@ class Rollout:
             self.rejoin(node, self.old)
             print(f"restarted {node.log.stem} as {self.old} with an empty WAL", flush=True)
 
+    def recover_handed_off_data(self):
+        """A build without handoffs keeps the queues that it does not know, until the new version delivers them."""
+        nodes = [node for node in self.nodes if UNKNOWN_QUEUE.search(node.log.read_text())]
+        for binary in (self.new, self.old):
+            for node in nodes:
+                node.stop()
+                self.rejoin(node, binary)
+                print(f"restarted {node.log.stem} as {binary} to recover its queues", flush=True)
+            self.verify_delivery()
+
     def verify_delivery(self):
         expected = [
             item
@@ -279,6 +290,8 @@ class Rollout:
                 self.verify_delivery()
                 if self.wal_format(self.nodes[0]) == old_format:
                     self.roll_with_backlog(self.old)
+                    if b"decommission" not in subprocess.check_output([self.old, "cluster", "--help"]):
+                        self.recover_handed_off_data()
                 else:
                     self.roll_back_to_older_format()
             finally:
