@@ -206,7 +206,8 @@ def otelcol() -> Iterator[Case]:
     yield after_otlp("connector.forward", (LOGS,), TO_LOGS)
     route = block("route", 'context = "log"', 'condition = `IsMatch(attributes["id"], "[13579]$")`', TO_LOGS)
     yield after_otlp("connector.routing", (LOGS,), route, TO_LOGS)
-    yield after_otlp("connector.exceptions", (TRACES,), TO_METRICS)
+    exceptions = Input("traces", "/v1/traces", dimensions(payloads.otlp_exceptions, "spans", "events"), TRACES.content_type)
+    yield after_otlp("connector.exceptions", (exceptions,), TO_METRICS)
     yield after_otlp("connector.host_info", (TRACES,), 'host_identifiers = ["id"]', flush, TO_METRICS)
     yield after_otlp("connector.servicegraph", (only(TRACES, "spans"),), flush, TO_METRICS)
     yield after_otlp("connector.signaltometrics", SIGNALS, *sums, TO_METRICS)
@@ -407,7 +408,7 @@ CASES = [*receivers(), *remote(), *polling(), *otelcol(), *stores(), *ottl(), *s
 # Prefixes of the components that need no pipeline.
 OMITTED = (
     # No telemetry passes through them.
-    *("discovery.", "import.", "local.", "loki.rules.", "mimir.", "remote."),
+    *("discovery.", "fleet.", "import.", "local.", "loki.rules.", "mimir.", "remote."),
     *("otelcol.auth.", "otelcol.extension.", "otelcol.storage."),
     # They only choose targets for the code of `prometheus.scrape` and `loki.source.kubernetes`.
     *("prometheus.operator.", "loki.source.podlogs"),

@@ -73,12 +73,18 @@ def otlp_logs(records: int = 1, attributes: int = 1, body: str = "line", **paren
     return otlp(lambda n: fixed(1, NANOSECONDS + n) + field(5, text(1, body)) + key_values(6, attributes, n), records, **parents)
 
 
-def otlp_traces(spans: int = 1, traces: int = 1, attributes: int = 1, events: int = 0, links: int = 0, **parents: int) -> bytes:
+def otlp_exceptions(spans: int = 1, events: int = 1) -> bytes:
+    return otlp_traces(spans=spans, events=events, event_name="exception")
+
+
+def otlp_traces(
+    spans: int = 1, traces: int = 1, attributes: int = 1, events: int = 0, links: int = 0, event_name: str = "event", **parents: int
+) -> bytes:
     def span(index: int) -> bytes:
         ids = text(1, f"{NONCE}{index % traces:08}") + text(2, f"{index:08}")
         parent = text(4, f"{index - 1:08}") if index else b""
         times = fixed(7, NANOSECONDS) + fixed(8, NANOSECONDS + 10**6)
-        children = repeat(events, lambda n: field(11, text(2, "event") + key_values(3, 0, n))) + field(13, ids) * links
+        children = repeat(events, lambda n: field(11, text(2, event_name) + key_values(3, 0, n))) + field(13, ids) * links
         return ids + parent + text(5, "span") + integer(6, 3 - index % 2) + times + key_values(9, attributes, index) + children
 
     return otlp(span, spans * traces, **parents)
