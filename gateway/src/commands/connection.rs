@@ -2,6 +2,7 @@
 
 use std::env;
 
+use engine::net::url::has_valid_port;
 use http::Uri;
 use percent_encoding::percent_decode_str;
 use support::blocks::http_client::{self, BasicAuth, HttpClient, HttpClientArguments, TlsConfig};
@@ -35,7 +36,7 @@ impl ServerConnection {
         let uri = url
             .parse::<Uri>()
             .ok()
-            .filter(|uri| has_valid_port(uri) && !url.contains('#'));
+            .filter(|uri| has_valid_port(uri) && !has_empty_port(uri) && !url.contains('#'));
         let Some(authority) = uri.as_ref().and_then(Uri::authority) else {
             return Self::new(url, options);
         };
@@ -55,7 +56,7 @@ impl ServerConnection {
         // The text is not quoted, because a mistyped URL may still contain the password.
         let url = http_client::url(&format!("{scheme}://{address}"))
             .map_err(|error| format!("the server's address {error}"))?;
-        if !has_valid_port(&url) {
+        if has_empty_port(&url) {
             return Err("the server's address has an invalid port".into());
         }
         if options.has_tls() && url.scheme_str() != Some("https") {
@@ -127,12 +128,10 @@ pub(super) fn split_scheme(url: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// `Uri` accepts any text as a port.
-fn has_valid_port(url: &Uri) -> bool {
-    url.authority().is_some_and(|authority| {
-        authority.port_u16().is_some()
-            || authority.as_str().rsplit('@').next() == Some(authority.host())
-    })
+/// In `me:/x@host`, the colon precedes a password.
+fn has_empty_port(url: &Uri) -> bool {
+    url.authority()
+        .is_some_and(|authority| authority.as_str().ends_with(':'))
 }
 
 fn read_password(options: &ConnectionOptions) -> Result<Option<Secret>, CommandError> {

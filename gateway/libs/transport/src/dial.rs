@@ -39,7 +39,7 @@ use super::{
     proxy::{ProxyConfig, ProxyServer},
     tls::{ClientTls, TlsError, eof::EofStream},
     upload::{MonitoredSocket, UploadProgress},
-    url::{strip_brackets, with_port},
+    url::{has_valid_port, strip_brackets, with_port},
 };
 use crate::boxed;
 
@@ -120,6 +120,8 @@ enum ConnectError {
     ForbiddenAddress(IpAddr),
     #[error("the address has no host")]
     NoHost,
+    #[error("the port is not a number from 0 to 65535")]
+    InvalidPort,
     /// hyper-util does not export the error types of its connectors.
     #[error("{}", format_error_chain(&**.0))]
     Transport(#[source] AnyError),
@@ -225,6 +227,10 @@ impl Dialer {
         destination: &Uri,
         address: Option<SocketAddr>,
     ) -> Result<DialedStream, ConnectError> {
+        if !has_valid_port(destination) {
+            return Err(ConnectError::InvalidPort);
+        }
+
         let permit = self.permit(destination).await;
         let route = self.route(destination);
         let forwards =
@@ -334,6 +340,7 @@ impl Dialer {
     async fn connect_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {
         let proxy_error = |error: ConnectError| error.at_proxy(proxy);
         match proxy.scheme_str() {
+            _ if !has_valid_port(proxy) => Err(proxy_error(ConnectError::InvalidPort)),
             Some("http" | "socks5" | "socks5h") => {
                 let endpoint =
                     with_port(proxy).ok_or_else(|| proxy_error(ConnectError::ProxyWithoutHost))?;
@@ -571,6 +578,18 @@ impl AsyncWrite for DialedStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn destination_with_an_invalid_port_is_not_dialed() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let destination = "http://127.0.0.1:99999/".parse().unwrap();
+        let dialer = Dialer::new(DialSettings::default());
+        let dialed = dialer.dial(&destination, listener.local_addr().ok()).await;
+        assert_eq!(
+            dialed.err().unwrap().to_string(),
+            "cannot connect to 127.0.0.1:99999: the port is not a number from 0 to 65535"
+        );
+    }
 
     #[test]
     fn expired_certificate_is_shown_with_its_date() {

@@ -12,7 +12,9 @@ use http::{
 };
 use ipnet::IpNet;
 
-use super::url::{UrlCredentials, host_and_port, split_credentials, strip_brackets, with_port};
+use super::url::{
+    UrlCredentials, has_valid_port, host_and_port, split_credentials, strip_brackets, with_port,
+};
 
 /// A proxy configuration.
 #[derive(Debug, Default)]
@@ -41,6 +43,9 @@ pub enum ProxyUrlError {
     /// It is a relative URL.
     #[error("proxy_url lacks the scheme or the host: use http://host:port")]
     Incomplete,
+    /// The port is not a 16-bit number.
+    #[error("proxy_url has an invalid port: expected a number up to 65535")]
+    InvalidPort,
     /// The scheme is neither HTTP, HTTPS nor SOCKS 5.
     #[error(
         "proxy_url has the unsupported scheme {0:?}: use http://host:port or socks5://host:port"
@@ -85,6 +90,9 @@ impl ProxyConfig {
     /// contain a password.
     pub fn explicit(address: &str) -> Result<Self, ProxyUrlError> {
         let route = ProxyServer::parse(address)?;
+        if !has_valid_port(&route.address) {
+            return Err(ProxyUrlError::InvalidPort);
+        }
         if !matches!(
             route.address.scheme_str(),
             Some("http" | "https" | "socks5" | "socks5h")

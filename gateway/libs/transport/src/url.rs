@@ -66,6 +66,18 @@ pub fn split_credentials(uri: &Uri) -> (Uri, Option<UrlCredentials>) {
     (plain, Some(credentials))
 }
 
+/// Whether the URL's port is a 16-bit number, empty or absent.
+///
+/// `Uri` accepts any text as a port, and reports an invalid one as absent. A connection would then
+/// go to the scheme's default port, where another service may listen.
+pub fn has_valid_port(uri: &Uri) -> bool {
+    uri.authority().is_none_or(|authority| {
+        let address = authority.as_str().rsplit('@').next().unwrap_or_default();
+        let after_host = address.strip_prefix(authority.host());
+        authority.port_u16().is_some() || matches!(after_host, Some("" | ":"))
+    })
+}
+
 /// Returns the URL with an explicit port.
 pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
     let (host, port) = host_and_port(uri)?;
@@ -125,6 +137,17 @@ mod tests {
             split_credentials(&uri("http://host/")),
             (uri("http://host/"), None)
         );
+    }
+
+    #[test]
+    fn port_is_a_16_bit_number_or_omitted() {
+        for valid in ["a", "a:", "a:65535", "me:x@a", "[::1]", "[::1]:1"] {
+            assert!(has_valid_port(&uri(&format!("http://{valid}/"))), "{valid}");
+        }
+        for invalid in ["a:65536", "a:43l8", "a:-1", "me:1@a:x", "[::1]:x"] {
+            let url = uri(&format!("http://{invalid}/"));
+            assert!(!has_valid_port(&url), "{invalid}");
+        }
     }
 
     #[test]

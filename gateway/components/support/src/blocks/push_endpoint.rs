@@ -9,7 +9,7 @@ use engine::{
     boxed,
     delivery::{BackendAddress, DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
     graph::ComponentError,
-    net::tenant::TENANT_HEADER,
+    net::{tenant::TENANT_HEADER, url::has_valid_port},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri};
 use md5::{Digest, Md5};
@@ -74,8 +74,14 @@ const BACKOFF_JITTER: f64 = 0.2;
 
 /// An invalid endpoint URL, without its credentials. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is {0:?}, expected http:// or https:// and a host")]
-pub struct EndpointUrlError(String);
+pub enum EndpointUrlError {
+    /// It is not an HTTP or HTTPS URL with a host.
+    #[error("is {0:?}, expected http:// or https:// and a host")]
+    Malformed(String),
+    /// The port is not a 16-bit number.
+    #[error("has an invalid port: expected a number up to 65535")]
+    InvalidPort,
+}
 
 /// An invalid entry of `headers`. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -121,14 +127,16 @@ impl PushEndpoint {
     /// Fails unless it is an HTTP or HTTPS URL with a host.
     pub fn url(&self) -> Result<Uri, EndpointUrlError> {
         let text = self.shown_url();
-        let invalid = || EndpointUrlError(text.clone());
+        let invalid = || EndpointUrlError::Malformed(text.clone());
         let url: Uri = text.parse().map_err(|_| invalid())?;
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        if is_http && url.host().is_some() {
-            Ok(url)
-        } else {
-            Err(invalid())
+        if !is_http || url.host().is_none() {
+            return Err(invalid());
         }
+        if !has_valid_port(&url) {
+            return Err(EndpointUrlError::InvalidPort);
+        }
+        Ok(url)
     }
 
     /// Returns the URL's host and port, for use as a metric label.

@@ -27,6 +27,7 @@ use engine::{
         forwarding::ReceiverFeatures,
         proxy::ProxyConfig,
         tls::ClientTls,
+        url::has_valid_port,
     },
     telemetry::RequestDurations,
 };
@@ -608,6 +609,9 @@ fn build_url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
     }
     if uri.host().is_none_or(str::is_empty) {
         return Err(fault("has no host"));
+    }
+    if !has_valid_port(&uri) {
+        return Err(fault("has an invalid port"));
     }
     Ok(uri)
 }

@@ -1,6 +1,6 @@
 //! Parses and validates request URLs.
 
-use engine::net::url::split_credentials;
+use engine::net::url::{has_valid_port, split_credentials};
 use http::{Uri, uri::InvalidUri};
 
 use super::{BasicAuth, HttpClientArguments};
@@ -17,6 +17,9 @@ pub enum UrlError {
     /// The host is missing.
     #[error("has no host")]
     NoHost,
+    /// The port is not a 16-bit number.
+    #[error("has an invalid port: expected a number up to 65535")]
+    InvalidPort,
     /// It contains credentials, which would appear in logs.
     #[error("must not contain a username; use basic_auth")]
     HasUsername,
@@ -41,6 +44,7 @@ fn parse_address(text: &str) -> Result<Uri, UrlError> {
     }
     match uri.host() {
         None | Some("") => Err(UrlError::NoHost),
+        _ if !has_valid_port(&uri) => Err(UrlError::InvalidPort),
         _ => Ok(uri),
     }
 }
