@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use syntax::{Arguments, Diagnostics, Schema, SourceFile, Value};
+use syntax::{Arguments, Diagnostics, Schema, Severity, SourceFile, Value};
 
 pub(super) use custom::exports_of;
 pub(super) use fetch::{FetchedById, PendingFetch};
@@ -230,6 +230,8 @@ impl<'a> GraphBuilder<'a> {
             let _evaluation = self
                 .live
                 .map(|environment| environment.metrics.evaluate(&node.id));
+            let unset_variables = node.unset_variable_warnings();
+            let reported_before = self.diagnostics.len();
             match node.kind {
                 BlockKind::Component(definition) => self.component(node, definition),
                 BlockKind::Argument(_) => self.argument(node, module_scope),
@@ -242,6 +244,12 @@ impl<'a> GraphBuilder<'a> {
                 BlockKind::Declare | BlockKind::Unusable => {}
             }
             self.record_pending_node();
+
+            // An unset variable is an empty string, so the error that it causes does not name it.
+            let mut added = self.diagnostics.iter().skip(reported_before);
+            if self.live.is_some() && added.any(|found| found.severity == Severity::Error) {
+                self.diagnostics.extend(unset_variables);
+            }
         }
 
         // A module's declarations may be used by its importer.

@@ -164,13 +164,21 @@ impl PlannedNode {
                 message,
             ));
         }
-        for (span, name) in syntax::variables(&self.block.body) {
-            if Elsewhere.variable(&name).is_none() {
+        let note = "note: values that depend on it are not checked here";
+        let unset = self.unset_variable_warnings().into_iter();
+        diagnostics.extend(unset.map(|warning| warning.with_note(note)));
+    }
+
+    /// Returns a warning for each variable that the block requires and this host lacks.
+    pub(super) fn unset_variable_warnings(&self) -> Vec<Diagnostic> {
+        syntax::variables(&self.block.body)
+            .into_iter()
+            .filter(|(_, name)| Elsewhere.variable(name).is_none())
+            .map(|(span, name)| {
                 let message = format!("the variable {name} is not set on this host");
-                let note = "note: values that depend on it are not checked here";
-                diagnostics.push(Diagnostic::warning(&self.source, span, message).with_note(note));
-            }
-        }
+                Diagnostic::warning(&self.source, span, message)
+            })
+            .collect()
     }
 
     fn is_receiver_without_output(&self) -> bool {
