@@ -11,6 +11,7 @@ mod remote;
 mod shutdown;
 pub mod trial;
 mod utilization;
+mod validation;
 
 use std::{
     collections::BTreeMap,
@@ -32,16 +33,14 @@ use sha2::{Digest, Sha256};
 use syntax::{Diagnostics, SourceFile};
 use tokio_util::sync::CancellationToken;
 
-pub use self::shutdown::DecommissionError;
+pub use self::{shutdown::DecommissionError, validation::check};
 use crate::{
     alloy,
     batch::{Batch, QueueKey},
     cluster::{HandlerGuard, Load},
     delivery::HandoffInbox,
     error::CommandError,
-    graph::{
-        BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library,
-    },
+    graph::{BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability},
     registry,
     services::Services,
     source_map,
@@ -389,15 +388,6 @@ impl App {
             self.services.cluster().set_load(load).await;
         }
     }
-}
-
-/// Validates a configuration and returns its diagnostics in source order.
-pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
-    let library = checking_library();
-    let found = Engine::check(*registry::REGISTRY, stability, &library, files);
-    let mut diagnostics = alloy::annotate(files, found);
-    diagnostics.sort();
-    diagnostics
 }
 
 /// Whether an ID belongs to the remote configuration.

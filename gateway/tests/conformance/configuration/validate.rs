@@ -2,6 +2,7 @@
 
 use corten::{alloy, app, graph::Stability};
 use syntax::{Severity, SourceFile};
+use test_support::Gateway;
 
 /// The diagnostics, each as `line severity message`.
 fn collect_diagnostics(text: &str) -> Vec<String> {
@@ -201,6 +202,88 @@ otelcol.exporter.otlp \"x\" {
             "6 error timeout",
         ],
     );
+}
+
+#[tokio::test]
+async fn failed_start_names_the_unset_variable() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "\
+otelcol.auth.basic \"login\" {
+	username = \"application\"
+	password = sys.env(\"CORTEN_TEST_ABSENT\")
+}
+";
+    assert!(Gateway::start(directory.path(), text, &[]).await.is_err());
+    let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
+    assert!(log.contains("CORTEN_TEST_ABSENT is not set"), "{log}");
+}
+
+#[test]
+fn error_that_depends_on_an_optional_variable_is_a_warning() {
+    let text = "\
+otelcol.exporter.otlphttp \"x\" {
+	client {
+		endpoint = coalesce(sys.env(\"CORTEN_TEST_ABSENT\"), \"tempo:4318\")
+	}
+}
+";
+    assert_diagnostics(text, &["1 warning optional variables are not set"]);
+
+    let other_error = "otelcol.exporter.debug \"y\" { verbos = 1 }\n";
+    assert_diagnostics(
+        &format!("{text}{other_error}"),
+        &["1 warning is not a valid URL", "6 error verbos"],
+    );
+}
+
+#[test]
+fn backend_urls_of_the_deployment_examples_are_checked() {
+    for example in ["gateway", "agent"] {
+        let path = format!("../examples/deployment/{example}.alloy");
+        let text = std::fs::read_to_string(path).unwrap();
+        let reports_url = |text: &str| {
+            let found = collect_diagnostics(text);
+            found.iter().any(|line| line.contains("invalid port"))
+        };
+        assert!(!reports_url(&text), "{example}");
+        assert!(
+            reports_url(&text.replace(":4318\"", ":43l8\"")),
+            "{example}"
+        );
+    }
+}
+
+#[test]
+fn invalid_port_is_reported() {
+    for port in ["43l8", "65536"] {
+        for (block, severity) in [
+            (
+                r#"otelcol.exporter.otlphttp "x" { client { endpoint = "URL" } }"#,
+                "error",
+            ),
+            (
+                r#"prometheus.remote_write "x" { endpoint { url = "URL" } }"#,
+                "warning",
+            ),
+            (r#"loki.write "x" { endpoint { url = "URL" } }"#, "warning"),
+            (
+                r#"pyroscope.write "x" { endpoint { url = "URL" } }"#,
+                "warning",
+            ),
+            (r#"discovery.http "x" { url = "URL" }"#, "error"),
+            (
+                r#"discovery.http "x" { url = "http://a"
+                proxy_url = "URL" }"#,
+                "error",
+            ),
+        ] {
+            let found =
+                collect_diagnostics(&block.replace("URL", &format!("http://backend:{port}")));
+            let is_expected =
+                |line: &String| line.contains(severity) && line.contains("has an invalid port");
+            assert!(found.iter().any(is_expected), "{block}\n{found:#?}");
+        }
+    }
 }
 
 #[test]
