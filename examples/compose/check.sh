@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the running Compose stack: the gateways are ready, and Grafana finds their metrics, logs and traces.
+# Checks the running Compose stack: the gateways are ready, and Grafana finds metrics, logs, traces and profiles.
 # It needs curl and jq, and fails after five minutes.
 set -euo pipefail
 
@@ -28,4 +28,7 @@ done
 wait_for query mimir/api/v1/query 'query=corten_build_info' '.data.result | length >= 3'
 wait_for query loki/loki/api/v1/query_range 'query={service_name=~".+"}' '.data.result | length > 0'
 wait_for query tempo/api/search 'q={}' '.traces | length > 0'
-echo "the stack delivers metrics, logs and traces"
+# This scrape fails if Pyroscope profiles itself.
+wait_for query 'pyroscope/pyroscope/render?from=now-1h&until=now' \
+  'query=process_cpu:cpu:nanoseconds:cpu:nanoseconds{service_name="pyroscope"}' '.flamebearer.numTicks > 0'
+echo "the stack delivers metrics, logs, traces and profiles"
