@@ -49,7 +49,7 @@ jobs:
           # The upgrade suite builds old commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      # Only the tools that take long to compile, because a repository's caches are limited to 10 GB.
+      # Only what takes long to compile, because a repository's caches are limited to 10 GB.
       - uses: actions/cache@v4
         with:
           path: |
@@ -57,6 +57,7 @@ jobs:
             target/tools/backends
             target/tools/corten-*
             target/tools/upstream-exporters
+            ${{ matrix.part == 'rust' && 'target/debug' || '' }}
           key: nightly-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Makefile', '.ci/*', 'gateway/tests/e2e/*/build') }}
       - uses: actions/download-artifact@v5
         with:
