@@ -270,7 +270,7 @@ fn invalid_port_is_reported() {
                 r#"pyroscope.write "x" { endpoint { url = "URL" } }"#,
                 "warning",
             ),
-            (r#"discovery.http "x" { url = "URL" }"#, "error"),
+            (r#"discovery.http "x" { url = "URL" }"#, "warning"),
             (
                 r#"discovery.http "x" { url = "http://a"
                 proxy_url = "URL" }"#,
