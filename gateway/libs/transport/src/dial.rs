@@ -591,6 +591,22 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn environment_proxy_with_an_invalid_port_is_not_dialed() {
+        for (variable, scheme) in [("HTTP_PROXY", "http"), ("HTTPS_PROXY", "https")] {
+            let lookup = |name: &str| (name == variable).then(|| "127.0.0.1:3l28".to_owned());
+            let dialer = Dialer::new(DialSettings {
+                proxy: Some(ProxyConfig::from_variables(lookup)),
+                ..DialSettings::default()
+            });
+            let destination = format!("{scheme}://backend.invalid/").parse().unwrap();
+            let error = dialer.dial(&destination, None).await.err().unwrap();
+            let message = error.to_string();
+            assert!(message.contains("proxy"), "{message}");
+            assert!(message.contains("the port is not a number"), "{message}");
+        }
+    }
+
     #[test]
     fn expired_certificate_is_shown_with_its_date() {
         let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
