@@ -165,7 +165,7 @@ impl AnyService for UnroutedRequests {
                 StatusCode::NOT_FOUND => "check the path",
                 StatusCode::METHOD_NOT_ALLOWED => "check the method",
                 StatusCode::UNSUPPORTED_MEDIA_TYPE => "check Content-Type and Content-Encoding",
-                StatusCode::BAD_REQUEST => "check the format of the request",
+                StatusCode::BAD_REQUEST => "see the error in the response",
                 _ => return response,
             };
             // A path can hold a token, and only URLs are redacted.
