@@ -453,7 +453,7 @@ fn unsupported_http_arguments_are_rejected() {
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",
-            "unsupported scheme",
+            "must start with http:// or https://",
         ),
         (
             "client { endpoint = \"http://a\" }\nlogs_endpoint = \"ignore\"",

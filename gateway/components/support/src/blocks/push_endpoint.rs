@@ -9,14 +9,14 @@ use engine::{
     boxed,
     delivery::{BackendAddress, DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
     graph::ComponentError,
-    net::{tenant::TENANT_HEADER, url::has_valid_port},
+    net::tenant::TENANT_HEADER,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri};
 use md5::{Digest, Md5};
 use transport::backoff::{Backoff, Jitter};
 
 use super::{
-    http_client::{HttpClient, HttpClientArguments, RequestError},
+    http_client::{self, HttpClient, HttpClientArguments, RequestError, UrlError},
     link::LinkLimits,
     user,
 };
@@ -72,17 +72,6 @@ const BACKOFF_MULTIPLIER: f64 = 2.0;
 /// Backoff jitter as a fraction, so that nodes do not retry in lockstep.
 const BACKOFF_JITTER: f64 = 0.2;
 
-/// An invalid endpoint URL, without its credentials. The message reads on from the argument's name.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EndpointUrlError {
-    /// It is not an HTTP or HTTPS URL with a host.
-    #[error("is {0:?}, expected http:// or https:// and a host")]
-    Malformed(String),
-    /// The port is not a 16-bit number.
-    #[error("has an invalid port: expected a number up to 65535")]
-    InvalidPort,
-}
-
 /// An invalid entry of `headers`. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
@@ -125,18 +114,8 @@ impl PushEndpoint {
     ///
     /// # Errors
     /// Fails unless it is an HTTP or HTTPS URL with a host.
-    pub fn url(&self) -> Result<Uri, EndpointUrlError> {
-        let text = self.shown_url();
-        let invalid = || EndpointUrlError::Malformed(text.clone());
-        let url: Uri = text.parse().map_err(|_| invalid())?;
-        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        if !is_http || url.host().is_none() {
-            return Err(invalid());
-        }
-        if !has_valid_port(&url) {
-            return Err(EndpointUrlError::InvalidPort);
-        }
-        Ok(url)
+    pub fn url(&self) -> Result<Uri, UrlError> {
+        http_client::url(&self.shown_url())
     }
 
     /// Returns the URL's host and port, for use as a metric label.
@@ -492,6 +471,14 @@ mod tests {
                     .to_string()
                     .contains("expected http://")
             );
+        }
+    }
+
+    #[test]
+    fn warning_omits_the_password_of_an_invalid_url() {
+        for url in ["me:p4ss@loki:3100/push", "http://me:p4ss /x@loki/push"] {
+            let warnings = crate::testing::warnings::<PushEndpoint>(&format!("url = {url:?}"));
+            assert!(!warnings[0].contains("p4ss"), "{warnings:?}");
         }
     }
 

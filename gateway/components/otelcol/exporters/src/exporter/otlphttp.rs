@@ -27,7 +27,6 @@ use engine::{
         forwarding::ReceiverFeatures,
         proxy::ProxyConfig,
         tls::ClientTls,
-        url::has_valid_port,
     },
     telemetry::RequestDurations,
 };
@@ -44,7 +43,7 @@ use otelcol_shared::{
     },
     storage::queue_import::QueueImporter,
 };
-use support::blocks::user;
+use support::blocks::{http_client, user};
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
 
@@ -602,16 +601,5 @@ fn build_url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
             .map_or(protos::profiles::HTTP_PATH, protos::Signal::http_path);
         text = format!("{}{path}", text.strip_suffix('/').unwrap_or(&text));
     }
-    let fault = |why: &str| format!("{argument} {why}: expected http://host:port or https://host");
-    let uri: Uri = text.parse().map_err(|_| fault("is not a valid URL"))?;
-    if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err(fault("has an unsupported scheme"));
-    }
-    if uri.host().is_none_or(str::is_empty) {
-        return Err(fault("has no host"));
-    }
-    if !has_valid_port(&uri) {
-        return Err(fault("has an invalid port"));
-    }
-    Ok(uri)
+    http_client::url(&text).map_err(|error| format!("{argument} {error}"))
 }

@@ -5,7 +5,8 @@ use http::{Uri, uri::InvalidUri};
 
 use super::{BasicAuth, HttpClientArguments};
 
-/// An invalid request URL. The message reads on from the argument's name.
+/// An invalid request URL. The message reads on from the argument's name, and omits the URL, which
+/// may contain a password.
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
     /// It cannot be parsed.
