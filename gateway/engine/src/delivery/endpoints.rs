@@ -50,10 +50,11 @@ impl EndpointIdentity {
     }
 
     /// The keys under which any version may have stored the endpoint.
-    fn known_keys(&self) -> [String; 3] {
+    fn known_keys(&self) -> [String; 4] {
         [
             escape_key(&self.key),
             escape_key(&self.shared_key()),
+            escape_key(&with_key_hash(&self.key, &redact::regular_urls(&self.key))),
             self.stored_key(),
         ]
     }
@@ -316,7 +317,7 @@ impl QueueName {
         };
         let endpoint = &set.endpoints[*position];
 
-        let keys = [escape_key(&endpoint.shared_key()), endpoint.stored_key()];
+        let [_unredacted, keys @ ..] = endpoint.known_keys();
         let mut aliases = Vec::from(keys.map(|key| format!("{}#{key}", set.component)));
         aliases.dedup();
         if !endpoint.is_named && !set.mapping(wal).names.contains(&set.component) {
@@ -486,6 +487,19 @@ mod tests {
             "{names:?}"
         );
         assert!(QueueKey::parse(&format!("{}/logs/", names[3])).is_some());
+        wal.close();
+    }
+
+    #[tokio::test]
+    async fn queue_with_a_partly_redacted_name_keeps_its_endpoint() {
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let url = "http://me:a/b@host?sig=one";
+        let old = with_key_hash(url, "c#http:||me:a|b@host?sig=(secret)");
+        enqueue_record(&wal, &old).await;
+
+        let list = parse_endpoints(&format!("http://b {url}"));
+        assert_eq!(*list[1].get(&wal), *old);
         wal.close();
     }
 

@@ -1,14 +1,15 @@
 //! Hides likely secrets that the configuration does not declare as such: passwords in URLs, header
 //! values, and parameters with credential-like names.
 
+mod irregular_urls;
 mod urls;
 
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
-pub(crate) use self::urls::stable_url;
 pub use self::urls::text;
+pub(crate) use self::urls::{regular_urls, stable_url};
 
 /// The placeholder, the same as for arguments of type secret.
 pub const HIDDEN: &str = "(secret)";

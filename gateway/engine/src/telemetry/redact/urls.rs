@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{HIDDEN, authenticates};
+use super::{HIDDEN, authenticates, irregular_urls::hide_irregular_passwords};
 
 /// Query parameters that hold credentials, although arguments with these names need not.
 const SECRET_PARAMETERS: [&str; 7] = ["auth", "code", "jwt", "p", "pass", "pwd", "sig"];
@@ -17,6 +17,14 @@ const TOKEN_LENGTH_MIN: usize = 16;
 
 /// Hides passwords, tokens and credential parameters in the URLs in a string.
 pub fn text(text: &str) -> Cow<'_, str> {
+    match hide_irregular_passwords(text) {
+        Cow::Borrowed(text) => regular_urls(text),
+        Cow::Owned(text) => Cow::Owned(regular_urls(&text).into_owned()),
+    }
+}
+
+/// Hides the credentials that URL syntax delimits. Stored queues can be named after the result.
+pub(crate) fn regular_urls(text: &str) -> Cow<'_, str> {
     if !text.contains("://") {
         return Cow::Borrowed(text);
     }
@@ -28,6 +36,10 @@ pub fn text(text: &str) -> Cow<'_, str> {
 /// it must be the same in every version.
 pub(crate) fn stable_url(url: &str) -> String {
     without_parameters(&without_passwords(url), authenticates)
+}
+
+pub(super) fn is_word_end(character: char) -> bool {
+    "\"'`<> \n".contains(character)
 }
 
 fn is_secret_parameter(name: &str) -> bool {
@@ -125,7 +137,7 @@ fn without_passwords(text: &str) -> String {
 
 fn without_parameters(text: &str, is_secret: fn(&str) -> bool) -> String {
     let mut redacted = String::new();
-    for word in text.split_inclusive(|character: char| "\"'`<> \n".contains(character)) {
+    for word in text.split_inclusive(is_word_end) {
         let Some(query) = word
             .find("://")
             .and_then(|start| Some(start + word[start..].find('?')?))
