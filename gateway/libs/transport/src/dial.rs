@@ -39,7 +39,7 @@ use super::{
     proxy::{ProxyConfig, ProxyServer},
     tls::{ClientTls, TlsError, eof::EofStream},
     upload::{MonitoredSocket, UploadProgress},
-    url::{has_valid_port, strip_brackets, with_port},
+    url::{has_valid_port, printable_authority, strip_brackets, with_port},
 };
 use crate::boxed;
 
@@ -197,10 +197,7 @@ impl Dialer {
         let connected = timeout(DIAL_TIMEOUT, self.connect(destination, address)).await;
         let connected = connected.unwrap_or(Err(ConnectError::Timeout));
         connected.map_err(|source| DialError {
-            authority: destination
-                .authority()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            authority: printable_authority(destination).to_owned(),
             source,
         })
     }
@@ -340,7 +337,10 @@ impl Dialer {
     async fn connect_proxy(&self, proxy: &Uri) -> Result<Io, ConnectError> {
         let proxy_error = |error: ConnectError| error.at_proxy(proxy);
         match proxy.scheme_str() {
-            _ if !has_valid_port(proxy) => Err(proxy_error(ConnectError::InvalidPort)),
+            _ if !has_valid_port(proxy) => Err(ConnectError::Proxy {
+                proxy: printable_authority(proxy).to_owned(),
+                source: Box::new(ConnectError::InvalidPort),
+            }),
             Some("http" | "socks5" | "socks5h") => {
                 let endpoint =
                     with_port(proxy).ok_or_else(|| proxy_error(ConnectError::ProxyWithoutHost))?;
@@ -587,7 +587,7 @@ mod tests {
         let dialed = dialer.dial(&destination, listener.local_addr().ok()).await;
         assert_eq!(
             dialed.err().unwrap().to_string(),
-            "cannot connect to 127.0.0.1:99999: the port is not a number from 0 to 65535"
+            "cannot connect to 127.0.0.1: the port is not a number from 0 to 65535"
         );
     }
 
@@ -602,8 +602,8 @@ mod tests {
             let destination = format!("{scheme}://backend.invalid/").parse().unwrap();
             let error = dialer.dial(&destination, None).await.err().unwrap();
             let message = error.to_string();
-            assert!(message.contains("proxy"), "{message}");
-            assert!(message.contains("the port is not a number"), "{message}");
+            let expected = "proxy 127.0.0.1: the port is not a number";
+            assert!(message.contains(expected), "{message}");
         }
     }
 

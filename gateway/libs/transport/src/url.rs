@@ -78,6 +78,14 @@ pub fn has_valid_port(uri: &Uri) -> bool {
     })
 }
 
+/// Omits an invalid port, which in `me:ab/cd@host` is the start of a password.
+pub(super) fn printable_authority(uri: &Uri) -> &str {
+    match uri.authority() {
+        Some(authority) if has_valid_port(uri) => authority.as_str(),
+        _ => uri.host().unwrap_or_default(),
+    }
+}
+
 /// Returns the URL with an explicit port.
 pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
     let (host, port) = host_and_port(uri)?;

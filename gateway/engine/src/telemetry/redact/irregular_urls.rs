@@ -1,17 +1,13 @@
 //! Hides passwords that URL syntax does not delimit: in an address without a scheme, or with an
 //! unescaped `/`, `?` or `#`. Errors and metric labels repeat such addresses.
 
-use std::{borrow::Cow, ops::Range};
+use std::ops::Range;
 
 use super::{HIDDEN, urls::is_word_end};
 
 const AUTHORITY_ENDS: [char; 3] = ['/', '?', '#'];
 
-pub(super) fn hide_irregular_passwords(text: &str) -> Cow<'_, str> {
-    if !text.contains('@') {
-        return Cow::Borrowed(text);
-    }
-
+pub(super) fn hide_irregular_passwords(text: &str) -> String {
     let mut redacted = String::new();
     for word in text.split_inclusive(is_word_end) {
         match find_password(word) {
@@ -19,39 +15,39 @@ pub(super) fn hide_irregular_passwords(text: &str) -> Cow<'_, str> {
             None => redacted.push_str(word),
         }
     }
-    Cow::Owned(redacted)
+    redacted
 }
 
 fn find_password(word: &str) -> Option<Range<usize>> {
-    let scheme_end = word.find("://").map(|colon| colon + 3);
-    let address = &word[scheme_end.unwrap_or(0)..];
+    let (scheme, address) = word.split_once("://").unwrap_or(("", word));
     let authority = address.split(AUTHORITY_ENDS).next()?;
     let (user, port) = authority.split_once(':')?;
     let (password, location) = address[user.len() + 1..].rsplit_once('@')?;
 
     // The colon belongs to a port or an IPv6 address, or the `@` belongs to another URL.
-    if port.parse::<u16>().is_ok() || user.contains('[') || password.contains("://") {
+    let is_ipv6 = user.contains('[') && password.contains(']');
+    if port.parse::<u16>().is_ok() || is_ipv6 || password.contains("://") {
         return None;
     }
-    let is_irregular = match scheme_end {
-        Some(_) => !authority.contains('@'),
-        None => has_port_or_path(location),
+    let is_irregular = match scheme {
+        "" => is_server_login(password, location),
+        // Git puts a path after the colon.
+        _ if scheme.ends_with("ssh") => false,
+        _ => !port.contains('@'),
     };
     let end = word.len() - location.len() - 1;
     (is_irregular && !password.is_empty()).then_some(end - password.len()..end)
 }
 
-/// Distinguishes a server's address from an email domain or an image digest.
-fn has_port_or_path(location: &str) -> bool {
-    let is_host_character = |ch: char| ch.is_ascii_alphanumeric() || "-._".contains(ch);
+/// Without a scheme, only a port or a path distinguishes a server from an email domain.
+fn is_server_login(password: &str, location: &str) -> bool {
+    let is_host_character = |ch: char| ch.is_ascii_alphanumeric() || "-._[".contains(ch);
     let after_host = location.trim_start_matches(is_host_character);
-    match after_host.strip_prefix(':') {
-        Some(rest) => {
-            let port = rest.split(|ch: char| !ch.is_ascii_alphanumeric()).next();
-            port.is_some_and(|port| port.parse::<u16>().is_ok())
-        }
-        None => after_host.starts_with('/'),
-    }
+    let is_image_digest = location.starts_with("sha256:");
+    let is_file_path = password.contains(['/', '\\']);
+
+    let has_port = after_host.starts_with(':') && after_host.trim_end() != ":";
+    has_port && !is_image_digest || after_host.starts_with('/') && !is_file_path
 }
 
 #[cfg(test)]
@@ -67,11 +63,20 @@ mod tests {
             ("me:*@loki/push", "p4ss"),
             ("proxy_url = \"me:*@proxy:3128\"", "1234"),
             ("me@example.com:*@proxy:3128: timeout", "p@ss"),
+            ("https://me@example.com:*@host/push", "ab/cd"),
+            ("[me:*@proxy:3l28]", "p4ss"),
+            ("me:*@[::1]:3128", "p4ss"),
         ] {
             let expected = template.replace('*', HIDDEN);
             assert_eq!(text(&template.replace('*', password)), expected);
             assert_eq!(text(&expected), expected);
         }
+    }
+
+    #[test]
+    fn parameters_after_an_irregular_password_are_hidden() {
+        let redacted = text("https://me:hunter/1@host?user=a@b&token=hunter2");
+        assert!(!redacted.contains("hunter"), "{redacted}");
     }
 
     #[test]
@@ -86,6 +91,8 @@ mod tests {
             "git@host:team/repository",
             "mailto:me@example.com",
             "nginx:1.27@sha256:0123abcd",
+            "0::/user.slice/user@1000.service/app.slice",
+            "caller:/go/pkg/mod/x@v1.2.3/a.go",
             "npm:@scope/package",
             "(.+):(.+)@(.+)/path",
         ] {

@@ -17,10 +17,12 @@ const TOKEN_LENGTH_MIN: usize = 16;
 
 /// Hides passwords, tokens and credential parameters in the URLs in a string.
 pub fn text(text: &str) -> Cow<'_, str> {
-    match hide_irregular_passwords(text) {
-        Cow::Borrowed(text) => regular_urls(text),
-        Cow::Owned(text) => Cow::Owned(regular_urls(&text).into_owned()),
+    if !text.contains('@') {
+        return regular_urls(text);
     }
+    // Parameters come first, because hiding an irregular password can remove the query's `?`.
+    let redacted = hide_irregular_passwords(&without_parameters(text, is_secret_parameter));
+    Cow::Owned(regular_urls(&redacted).into_owned())
 }
 
 /// Hides the credentials that URL syntax delimits. Stored queues can be named after the result.
