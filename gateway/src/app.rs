@@ -1,6 +1,7 @@
 //! The running gateway, which `corten run` builds and the admin server operates on.
 
 mod certificates;
+mod diagnostics;
 mod observe;
 mod orphans;
 pub mod problems;
@@ -33,6 +34,7 @@ use sha2::{Digest, Sha256};
 use syntax::{Diagnostics, SourceFile};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::diagnostics::{redact_messages, render_redacted};
 pub use self::{shutdown::DecommissionError, validation::check};
 use crate::{
     alloy,
@@ -463,12 +465,7 @@ impl fmt::Display for LoadError {
             ),
             Self::Unreadable(reason) => write!(formatter, "{reason}"),
             Self::Wrong(diagnostics) => {
-                let secrets = |text: &str| {
-                    let named = registry::TABLE.iter().filter(|row| text.contains(row.name));
-                    named.flat_map(|row| App::secrets(row.name)).collect()
-                };
-                let redacted = crate::telemetry::redact::diagnostics(diagnostics, secrets);
-                formatter.write_str(redacted.trim_end())
+                formatter.write_str(render_redacted(diagnostics).trim_end())
             }
         }
     }

@@ -11,7 +11,7 @@ use std::{
 use syntax::SourceFile;
 
 use super::{CommandError, fail, sources::ConfigSources};
-use crate::cli::FmtOptions;
+use crate::{app::render_redacted, cli::FmtOptions};
 
 /// Prints, rewrites or checks the formatted files.
 #[expect(
@@ -53,7 +53,7 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
 fn format_file(options: &FmtOptions, source: &SourceFile) -> Result<bool, CommandError> {
     let (file, diagnostics) = syntax::parse(source);
     if diagnostics.has_errors() {
-        return Err(diagnostics.render().into());
+        return Err(render_redacted(&diagnostics).into());
     }
     let printed = syntax::print(&file);
     let is_same = printed == source.text();

@@ -50,17 +50,17 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     }
 
     let stability = options.config.stability.into();
-    let diagnostics = app::check(stability, &files);
+    let diagnostics = app::redact_messages(app::check(stability, &files));
     let format_hint = sources.format_hint();
     let text = match options.output {
         // Every line of a file in another format is a syntax error; one is enough.
         OutputFormat::Text if format_hint.is_some() => {
             let mut first = Diagnostics::default();
             first.extend(diagnostics.iter().take(1).cloned());
-            first.render()
+            app::render_redacted(&first)
         }
         OutputFormat::Text if options.report => render_report(&files, &diagnostics),
-        OutputFormat::Text => source_map::relocate(&diagnostics).render(),
+        OutputFormat::Text => app::render_redacted(&source_map::relocate(&diagnostics)),
         OutputFormat::Json => format!("{}\n", source_map::relocate(&diagnostics).to_json()),
     };
 
@@ -112,7 +112,7 @@ fn shared_folder(file: &Path) -> Option<&Path> {
 
 /// Renders the diagnostics, followed by one compatibility line per component.
 fn render_report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
-    let found = source_map::relocate(diagnostics).render();
+    let found = app::render_redacted(&source_map::relocate(diagnostics));
     let between = if found.is_empty() { "" } else { "\n" };
     let components = alloy::report(files, diagnostics);
     let lines = components.iter().map(|finding| format!("{finding}\n"));

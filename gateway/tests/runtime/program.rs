@@ -66,6 +66,24 @@ fn validate_reports_error_positions() {
 }
 
 #[test]
+fn configuration_errors_hide_secrets_in_every_command() {
+    let url = r#"otelcol.exporter.otlp "x" { client { endpoint = "ftp://me:hunter/2@host" } }"#;
+    let argument = r#"otelcol.auth.bearer "x" { token = "hunter2" ) }"#;
+    for (command, config) in [
+        ("validate -", url),
+        ("validate --output=json -", url),
+        ("validate --report -", url),
+        ("validate -", argument),
+        ("fmt -", argument),
+    ] {
+        let output = corten(&command.split(' ').collect::<Vec<_>>(), config);
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(printed.contains("(secret)"), "{command}: {printed}");
+        assert!(!printed.contains("hunter"), "{command}: {printed}");
+    }
+}
+
+#[test]
 fn convert_output_is_valid() {
     let source = "clients: [{url: http://loki:3100/loki/api/v1/push}]\nwall: 1\n";
     let refused = corten(&["convert", "-f", "promtail"], source);

@@ -287,14 +287,16 @@ pub fn document(string: &str) -> Cow<'_, str> {
 /// Renders diagnostics with secrets hidden in their source excerpts. `secrets` returns the secret
 /// argument names for a file.
 pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str>) -> String {
-    let mut files: HashMap<&str, String> = HashMap::new();
+    let mut files: HashMap<&str, Vec<String>> = HashMap::new();
     let mut redacted = Vec::new();
     for diagnostic in all {
         let file = &diagnostic.file;
         let number = diagnostic.file.line_of(diagnostic.span.start);
-        let hidden = files.entry(file.name());
-        let hidden = hidden.or_insert_with(|| source(file.text(), &secrets(file.text())));
-        let line = hidden.lines().nth(number as usize - 1).unwrap_or_default();
+        let lines = files.entry(file.name()).or_insert_with(|| {
+            let hidden = source(file.text(), &secrets(file.text()));
+            hidden.lines().map(str::to_owned).collect()
+        });
+        let line = lines.get(number as usize - 1).map_or("", String::as_str);
         let rendered = if line.trim_end() == file.line_text(number).trim_end() {
             Diagnostics::from(diagnostic.clone()).render()
         } else {

@@ -21,6 +21,7 @@ use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep
 
 use crate::{
     alloy,
+    app::render_redacted,
     batch::{
         Batch, BatchContext, MemoryBudget, Payload, PrometheusPayload, QueueKey, RefusalKind,
         Signal, Tenant,
@@ -114,7 +115,7 @@ impl TestHarness {
         engine.load(files).await.map_err(|diagnostics| {
             let mut diagnostics = alloy::annotate(files, diagnostics);
             diagnostics.sort();
-            crate::source_map::relocate(&diagnostics).render()
+            render_redacted(&crate::source_map::relocate(&diagnostics))
         })?;
 
         let views = engine.view().await;

@@ -137,7 +137,7 @@ impl Engine {
             BlockKind::Import(definition) | BlockKind::Component(definition) => {
                 let evaluated = planned.evaluate(definition, &scope, library, &mut diagnostics);
                 let Some(arguments) = evaluated.arguments else {
-                    return Err(diagnostics.render());
+                    return Err(render_redacted(&diagnostics));
                 };
                 let node = &mut nodes[index];
                 let differs = !node.is_equivalent_to(&node.planned, &*arguments);
@@ -147,7 +147,7 @@ impl Engine {
         };
 
         let Some(value) = value.filter(|_| !diagnostics.has_errors()) else {
-            return Err(diagnostics.render());
+            return Err(render_redacted(&diagnostics));
         };
 
         let node = &mut nodes[index];
@@ -186,7 +186,7 @@ impl Engine {
         let evaluated = planned.evaluate(definition, scope, library, &mut diagnostics);
         let arguments = evaluated.arguments;
         let Some(arguments) = arguments.filter(|_| !diagnostics.has_errors()) else {
-            return Err(diagnostics.render());
+            return Err(render_redacted(&diagnostics));
         };
 
         let change = node.prepare_change(planned, &*arguments, is_discovery_pending);
@@ -246,4 +246,9 @@ pub(super) fn expression_scope(
         Some((reference.name.clone(), node.exports.clone()))
     });
     NodeScope::new(variables, exports)
+}
+
+/// The result becomes a health message, which is logged and shown in the web UI.
+fn render_redacted(diagnostics: &Diagnostics) -> String {
+    crate::telemetry::redact::diagnostics(diagnostics, |_| Vec::new())
 }
