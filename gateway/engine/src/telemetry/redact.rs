@@ -152,12 +152,31 @@ fn redact_strings(
                     );
                 let is_name = kind(Some(index + 1)) == Some(TokenKind::Assign);
                 let is_value = !is_variable && !is_member && !is_name;
-                strings.push((token.span, secret_depth.is_some() && is_value));
+                let is_hidden = secret_depth.is_some()
+                    || name_without_assignment(file, tokens, index).is_some_and(&is_secret);
+                strings.push((token.span, is_hidden && is_value));
             }
             _ => {}
         }
     }
     strings
+}
+
+/// Returns the name before a string in the typos `name "value"` and `name: "value"`.
+fn name_without_assignment<'a>(
+    file: &'a SourceFile,
+    tokens: &[Token],
+    index: usize,
+) -> Option<&'a str> {
+    let next = tokens.get(index + 1).map(|token| token.kind);
+    // A string before a brace is a block's label.
+    if tokens[index].kind != TokenKind::String || next == Some(TokenKind::LeftCurly) {
+        return None;
+    }
+    let name = tokens[..index]
+        .iter()
+        .rfind(|token| file.slice(token.span) != ":")?;
+    Some(file.slice(name.span).trim_matches('"'))
 }
 
 /// Whether the enclosing block has a `key` that makes its `value` a secret, as in a `header` block.
@@ -344,6 +363,9 @@ mod tests {
     fn secrets_in_source_are_hidden() {
         for (found, expected) in [
             ("a = \"b\"\nkey=\"k\"", "a = \"b\"\nkey=\"(secret)\""),
+            ("token: \"x\"", "token: \"(secret)\""),
+            ("token \"x\"", "token \"(secret)\""),
+            ("remote.secret \"x\" { }", "remote.secret \"x\" { }"),
             ("password = \"x\\\"y\"", "password = \"(secret)\""),
             (
                 "// token = `z`, old\na = 1 /* the password: x */",

@@ -1,5 +1,5 @@
 //! Hides passwords that URL syntax does not delimit: in an address without a scheme, or with an
-//! unescaped `/`, `?` or `#`. Errors and metric labels repeat such addresses.
+//! unescaped `/`, `?`, `#` or `'`. Errors and metric labels repeat such addresses.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ const AUTHORITY_ENDS: [char; 3] = ['/', '?', '#'];
 
 pub(super) fn hide_irregular_passwords(text: &str) -> String {
     let mut redacted = String::new();
-    for word in text.split_inclusive(is_word_end) {
+    for word in text.split_inclusive(|ch| ch != '\'' && is_word_end(ch)) {
         match find_password(word) {
             Some(range) => redacted.extend([&word[..range.start], HIDDEN, &word[range.end..]]),
             None => redacted.push_str(word),
@@ -33,7 +33,8 @@ fn find_password(word: &str) -> Option<Range<usize>> {
         "" => is_server_login(password, location),
         // Git puts a path after the colon.
         _ if scheme.ends_with("ssh") => false,
-        _ => !port.contains('@'),
+        // An apostrophe is valid in a password, but elsewhere it ends a quoted URL.
+        _ => !port.contains('@') || password.contains('\''),
     };
     let end = word.len() - location.len() - 1;
     (is_irregular && !password.is_empty()).then_some(end - password.len()..end)
@@ -64,6 +65,7 @@ mod tests {
             ("proxy_url = \"me:*@proxy:3128\"", "1234"),
             ("me@example.com:*@proxy:3128: timeout", "p@ss"),
             ("https://me@example.com:*@host/push", "ab/cd"),
+            ("'http://me:*@host:1/push'", "it's"),
             ("[me:*@proxy:3l28]", "p4ss"),
             ("me:*@[::1]:3128", "p4ss"),
         ] {
