@@ -22,8 +22,8 @@ from typing import Any
 ROOT = Path(__file__).parents[2]
 # The C library, the authorities of TLS, time zones, what says to scanners which Debian it is, and a shell.
 PACKAGES = ["base-files", "busybox-static", "ca-certificates", "libc6", "libgcc-s1", "tzdata"]
-# The Helm chart sleeps before a node ends; the others are for who looks inside.
-BUSYBOX = ["cat", "ls", "ps", "sh", "sleep", "vi", "wget"]
+# The Helm chart sleeps before a node ends; `kubectl cp` runs tar; the others are for who looks inside.
+BUSYBOX = ["cat", "ls", "ps", "sh", "sleep", "tar", "vi", "wget"]
 WANTED = re.compile(
     r"(usr/)?lib/[^/]+-linux-gnu/(ld-linux-[^/]+|lib(c|dl|m|pthread|rt|util|gcc_s|stdc\+\+|nss_dns|nss_files|resolv)\.so\.[\d.]+)"
     r"|(usr/)?lib64/ld-linux-[^/]+"
@@ -58,7 +58,7 @@ class Layer:
         above = os.path.dirname(path)
         if above:
             self.folder(above)
-        if path not in self.folders:
+        if path and path not in self.folders:
             self.folders.add(path)
             self.add(path, tarfile.DIRTYPE, mode, owner=owner)
 
