@@ -118,7 +118,13 @@ pub(crate) fn open<A>(
     let io_failure = |action: &'static str| {
         move |error: io::Error| OpenError::Failed {
             path: path.clone(),
-            reason: format!("{action}: {error}"),
+            reason: match error.kind() {
+                io::ErrorKind::PermissionDenied => format!(
+                    "{action}: {error}; give user ID {} write access to the directory and its files",
+                    rustix::process::geteuid().as_raw()
+                ),
+                _ => format!("{action}: {error}"),
+            },
         }
     };
 

@@ -297,6 +297,10 @@ def image(archive: Path, folder: Path) -> None:
     unlisted_user = ["env", *config["Env"], "/usr/sbin/chroot", "--userspec=4242:4242", str(folder)]
     ssh_settings = subprocess.check_output([*unlisted_user, "/usr/bin/ssh", "-G", "localhost"], text=True)
     assert f"userknownhostsfile {DATA}/.ssh/known_hosts" in ssh_settings, ssh_settings
+    refusal = subprocess.run([*unlisted_user, "corten", *config["Cmd"]], capture_output=True, timeout=60, check=False)
+    assert b"give user ID 4242 write access" in refusal.stderr, refusal
+    # `kubectl cp` needs tar.
+    assert b"config.alloy" in subprocess.check_output([*unlisted_user, "tar", "c", "etc/corten"])
     check_notices(folder)
     for entry_point in ("/bin/alloy", "/otelcol", "/otelcol-contrib", "/otelcol-k8s"):
         subprocess.run(["/usr/sbin/chroot", folder, entry_point, "--version"], check=True, stdout=subprocess.DEVNULL)
