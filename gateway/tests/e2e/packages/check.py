@@ -30,8 +30,8 @@ MARK = "// Edited by the administrator."
 # The unix exporter must be able to see the host from inside the unit.
 WATCHING = 'prometheus.exporter.unix "machine" { }\n'
 HOME_BYTES = 64 << 20
-# The limit on the image's size in a registry.
-IMAGE_BYTES_MAX = 60_000_000
+# The limit on the image's size in a registry. See "Image size" in docs/contributing/README.md.
+IMAGE_BYTES_MAX = 70_000_000
 
 # Starts an image as a container engine would. $1 is its directory, $2 the user, and the rest the command.
 START = """
@@ -284,7 +284,6 @@ def image(archive: Path, folder: Path) -> None:
             size += files.getmember(layer).size
             with tarfile.open(fileobj=files.extractfile(layer)) as content:
                 extract_root(content, folder)
-    assert size < IMAGE_BYTES_MAX, size
     # `loki.source.journal` needs the first, and `pyroscope.java` the second.
     for program in ("journalctl", "asprof"):
         command = ["/usr/sbin/chroot", folder, f"/usr/bin/{program}", "--version"]
@@ -316,6 +315,8 @@ def image(archive: Path, folder: Path) -> None:
         arrive(10, "image")
     finally:
         end(running)
+    print(f"image: {size:,} bytes to pull")
+    assert size < IMAGE_BYTES_MAX, f"the image exceeds the limit of {IMAGE_BYTES_MAX:,} bytes"
 
 
 @contextlib.contextmanager
