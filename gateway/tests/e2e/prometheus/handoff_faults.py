@@ -72,7 +72,7 @@ class FaultyTier(Tier):
 
     def exempt_last_scrapes(self) -> None:
         """A scrape that is not yet in the WAL when its node fails is lost, because no client retries it."""
-        self.interrupted |= {("scraped", target, count - 1) for target, count in enumerate(self.targets.scrapes)}
+        self.interrupted |= {("scraped", target, count - 1) for target, count in enumerate(self.scrapes_at_fault())}
 
     def kill_source(self, source: Server) -> None:
         command = self.begin_handoff(source)

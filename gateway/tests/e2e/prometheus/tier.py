@@ -277,6 +277,14 @@ class Tier:
         pushed = {name: [client.acknowledged] * SERIES for name, client in self.clients.items()}
         return {**pushed, "scraped": list(self.targets.scrapes)}
 
+    def scrapes_at_fault(self) -> list[int]:
+        """Includes the requests that a failed node has sent, but that its targets have not counted yet.
+
+        The wait is much shorter than the time after which another node takes over those targets.
+        """
+        time.sleep(0.5)
+        return list(self.targets.scrapes)
+
     def wait_for_new_samples(self):
         before = self.expected()
         require(

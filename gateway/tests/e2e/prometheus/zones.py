@@ -159,7 +159,7 @@ class ZoneFailure(ZonedTier):
         for node in lost:
             node.kill()
         crashed = time.time()
-        for target, count in enumerate(self.targets.scrapes):
+        for target, count in enumerate(self.scrapes_at_fault()):
             if TARGET_ZONES[target] not in ZONES[:2]:
                 self.interrupted.add(("scraped", target, count - 1))
 
