@@ -56,14 +56,14 @@ def unanswered(prometheus):
 
 def main(corten):
     subprocess.run(["promtool", "test", "rules", MIXIN / "alerts.test.yaml"], check=True)
-    admin, prometheus, away = (f"127.0.0.1:{free()}" for _ in range(3))
+    admin, peer, prometheus, away = (f"127.0.0.1:{free()}" for _ in range(4))
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "config.alloy").write_text(CONFIGURATION.replace("AWAY", away))
         (folder / "key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
         scrape = {"job_name": "corten", "scrape_interval": "1s", "static_configs": [{"targets": [admin]}]}
         (folder / "prometheus.yml").write_text(json.dumps({"rule_files": [str(MIXIN / "alerts.yaml")], "scrape_configs": [scrape]}))
-        cluster = ["--cluster.enabled", "--cluster.key-file=key", f"--cluster.advertise-address={admin}"]
+        cluster = ["--cluster.enabled", "--cluster.key-file=key", f"--cluster.advertise-address={admin}", f"--cluster.peer-listen-addr={peer}"]
         commands = [
             [corten, "run", "config.alloy", "--storage.path=wal", f"--server.http.listen-addr={admin}", *cluster],
             ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={prometheus}"],
