@@ -99,7 +99,7 @@ def check_guide(corten: Path, directory: Path) -> None:
     environment.update(
         PATH=f"{directory}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         CORTEN_CLI_SERVER=f"http://127.0.0.1:{admin}",
-        PIP_CONSTRAINT=str(SUITE / "python/requirements.txt"),
+        PIP_CONSTRAINT=str(SUITE / "python/constraints.txt"),
         STOCK_URL=f"{backend_url}/stock",
         no_proxy=f"127.0.0.1,{os.environ.get('no_proxy', '')}",
         npm_config_audit="false",
