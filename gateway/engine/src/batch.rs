@@ -19,6 +19,7 @@ mod otlp;
 mod otlp_profiles;
 pub(crate) mod otlp_series;
 mod partition;
+mod pinned;
 mod prometheus;
 mod pyroscope;
 mod queue_key;
@@ -43,6 +44,7 @@ pub use metric_unit::MetricUnit;
 pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
+pub use pinned::PinnedConsumers;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{
@@ -127,6 +129,9 @@ pub struct BatchContext {
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,
+    /// The consumers to use instead of the running ones, for data that was queued before a reload. It
+    /// is not stored in the WAL.
+    pub pinned: Option<Arc<PinnedConsumers>>,
 }
 
 impl BatchContext {

@@ -28,7 +28,7 @@ pub type ConsumeFuture<'a> =
     Pin<Box<dyn Future<Output = Result<StagedWrites, Refusal>> + Send + 'a>>;
 
 /// A processor, an exporter, or the input port of one.
-pub trait Consumer: Send + Sync + 'static {
+pub trait Consumer: std::any::Any + Send + Sync {
     /// Passes the batch through all downstream components.
     ///
     /// # Errors

@@ -280,6 +280,11 @@ impl Engine {
             .into_iter()
             .map(|(id, node, turn)| async move {
                 turn.wait().await;
+                // Data that was queued for it before a reload may be flushed only now.
+                let held_until = Instant::now() + REMOVED_FLUSH_TIMEOUT;
+                while node.is_held() && Instant::now() < held_until {
+                    sleep(DRAIN_INTERVAL).await;
+                }
                 if removed.contains(&id) {
                     self.flush_removed(&id).await;
                 }

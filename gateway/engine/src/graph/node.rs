@@ -435,6 +435,11 @@ impl GraphNode {
         self.work.as_ref().is_some_and(|work| work.port.is_in_use())
     }
 
+    /// Whether another component has queued data for it.
+    pub(super) fn is_held(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.port.is_held())
+    }
+
     /// Stops accepting data. Senders get a retryable refusal.
     pub(super) fn close(&self) {
         if let Some(work) = &self.work {

@@ -41,6 +41,13 @@ pub type Tap = broadcast::Receiver<Batch>;
 
 type OutputLinks = Mutex<Vec<Weak<[Arc<ComponentPort>]>>>;
 
+/// Keeps a component's input open after a reload has removed it, because another component has
+/// queued data for it.
+#[derive(Debug)]
+pub struct PortHold {
+    _count: Arc<()>,
+}
+
 /// A component's input, and the tap on its output.
 pub struct ComponentPort {
     id: Arc<str>,
@@ -58,6 +65,8 @@ pub struct ComponentPort {
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
+    /// Has one reference per [`PortHold`], plus one.
+    holds: Arc<()>,
     pub(super) upstream: UpstreamLinks,
     /// The consumers of each output that can carry metrics, for as long as the output exists.
     pub(super) downstream: Arc<OutputLinks>,
@@ -89,6 +98,7 @@ impl ComponentPort {
             accepts_profiles: false,
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
+            holds: Arc::default(),
             upstream: UpstreamLinks::default(),
             downstream: Arc::default(),
             states: states.clone(),
@@ -103,6 +113,24 @@ impl ComponentPort {
             drops_everything: TotalFailure::new(&self.states, "dropped input"),
         });
         self.target.store(target.map(Arc::new));
+    }
+
+    /// The consumer that receives batches now.
+    pub fn consumer(&self) -> Option<Arc<dyn Consumer>> {
+        let target = self.target.load();
+        target.as_ref().map(|target| target.consumer.clone())
+    }
+
+    /// Keeps the input open until the result is dropped.
+    pub fn hold(&self) -> PortHold {
+        PortHold {
+            _count: self.holds.clone(),
+        }
+    }
+
+    /// Whether another component has queued data for this one.
+    pub(super) fn is_held(&self) -> bool {
+        Arc::strong_count(&self.holds) > 1
     }
 
     /// Subscribes to incoming batches. A slow subscriber misses some and never causes backpressure.
@@ -280,6 +308,7 @@ fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
     if subscribers.receiver_count() > 0 {
         let mut copy = batch.clone();
         copy.context.reservation = None;
+        copy.context.pinned = None;
         // An error means that the last subscriber has just left.
         let _ = subscribers.send(copy);
     }
@@ -303,12 +332,15 @@ impl Consumer for ComponentPort {
 
         let consumed = async move {
             let in_flight = self.in_flight.clone();
-            let target = self.target.load_full().ok_or_else(|| {
+            let target = self.target.load_full();
+            let pinned = batch.context.pinned.as_ref();
+            let pinned = pinned.and_then(|pinned| pinned.find(&self.id)).cloned();
+            let running = target.as_ref().map(|target| &target.consumer);
+            let consumer = pinned.as_ref().or(running).ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
 
-            if batch.context.is_partial_scrape && target.consumer.metric_unit() != MetricUnit::Point
-            {
+            if batch.context.is_partial_scrape && consumer.metric_unit() != MetricUnit::Point {
                 let message = format!(
                     "a reload added {}, which combines data points, after the scrape was split",
                     self.id
@@ -321,10 +353,12 @@ impl Consumer for ComponentPort {
             let items = batch.items();
             let tracked = self.trace_tracker.watch(&batch);
 
-            let mut result = target.consumer.consume(batch).await;
+            let mut result = consumer.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
-                track_drops(&target.drops_everything, &self.id, staged, items);
+                if let Some(target) = &target {
+                    track_drops(&target.drops_everything, &self.id, staged, items);
+                }
                 let has_dropped = staged
                     .effects
                     .drops()
