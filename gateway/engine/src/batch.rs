@@ -121,6 +121,8 @@ pub struct BatchContext {
     pub source_hash: u64,
     /// Set by sources that shard their data over a cluster. It is not stored in the WAL.
     pub takeover: SeriesTakeover,
+    /// Whether the ring has routed the batch to this node. It is not stored in the WAL.
+    pub is_sharded: bool,
     /// Why the batch is on this node of a cluster. It is not stored in the WAL.
     pub routing: BatchRouting,
     /// The ownership epoch in which the batch's series moved to this node, or 0 if they have not

@@ -20,6 +20,8 @@ mod refusal_sampler;
 mod registry;
 mod series;
 mod series_keys;
+mod series_moves;
+mod series_set;
 pub mod state_file;
 #[cfg(test)]
 mod tests;
@@ -33,4 +35,5 @@ pub use policy::TenantPolicy;
 pub use principal::{CredentialVerifier, Principal};
 pub use registry::{RateCharge, TenantRegistry};
 pub(crate) use series::StateAccounts;
+pub use series_keys::SeriesIdentity;
 pub use usage::{SignalUsage, TenantUsage};

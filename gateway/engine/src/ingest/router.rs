@@ -22,10 +22,10 @@ use crate::{
     cluster::{
         ClusterNode, HandlerGuard, KeyTenure, OTHER_CONFIGURATION, OwnershipLease,
         OwnershipSnapshot, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, RING_CHANGED,
-        Ring, Workload,
+        Ring, RingKey, Workload,
     },
     graph::{ComponentContext, ComponentError},
-    tenancy::TenantGuard,
+    tenancy::{SeriesIdentity, TenantGuard},
 };
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
@@ -55,6 +55,10 @@ pub trait ShardFormat: Send + Sync + 'static {
         ring: &Ring,
         workload: &Workload,
     ) -> Result<Vec<(usize, Payload)>, Refusal>;
+
+    /// The key by which [`ShardFormat::split`] assigns a series or stream, or `None` if it is not
+    /// routed.
+    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey>;
 
     /// The uncompressed size of a payload, as a measure of load.
     fn size(&self, payload: &Payload) -> u64;
@@ -103,10 +107,13 @@ impl ShardRouter {
             return None;
         }
 
-        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded();
+        let format = Arc::new(format);
+        let keys = format.clone();
+        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer)
+            .sharded(move |series| keys.series_key(series));
         Some(Self {
             cluster: cluster.clone(),
-            format: Arc::new(format),
+            format,
             component: ctx.id().clone(),
             intake,
             minority_guard: Arc::new(MinorityGuard {
@@ -229,6 +236,7 @@ impl ShardRouter {
 
     async fn store(&self, mut batch: Batch) -> Result<AcceptedBatch, Refusal> {
         batch.context.takeover = self.cluster.last_takeover();
+        batch.context.is_sharded = self.format.is_routed(batch.signal());
         self.cluster
             .workload()
             .add(self.format.size(&batch.payload));

@@ -48,6 +48,15 @@ impl DemandReport {
         *self.0.entry(key).or_default() += fraction;
     }
 
+    /// The larger fraction of each key.
+    pub(super) fn max(mut self, other: &Self) -> Self {
+        for (key, fraction) in &other.0 {
+            let own = self.0.entry(*key).or_default();
+            *own = own.max(*fraction);
+        }
+        self
+    }
+
     pub(super) fn get(&self, key: u64) -> f64 {
         self.0.get(&key).copied().unwrap_or_default()
     }

@@ -2,19 +2,26 @@
 
 use std::{fmt, sync::Arc};
 
+use ring::RingKey;
+
 use super::{
-    TenantPolicy, TenantRegistry, limiter::TenantLimiter, series::SeriesAdmission, series_keys,
+    SeriesIdentity, TenantPolicy, TenantRegistry, limiter::TenantLimiter, series::SeriesAdmission,
+    series_keys, series_set::SeriesPlacement,
 };
 use crate::batch::{
     Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites,
 };
+
+/// Returns the ring key of a series, or `None` if it is not routed.
+type SeriesKeyFn = dyn Fn(SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync;
 
 /// A receiver's outputs, behind the limits that depend on stored data. Cheap to clone.
 #[derive(Clone)]
 pub struct TenantGuard {
     tenants: TenantRegistry,
     receiver: Arc<str>,
-    is_sharded: bool,
+    /// Set if the ring has routed the data to this node.
+    series_key: Option<Arc<SeriesKeyFn>>,
     is_generated: bool,
     next: Arc<dyn Consumer>,
 }
@@ -25,17 +32,21 @@ impl TenantGuard {
         Self {
             tenants: tenants.clone(),
             receiver: receiver.clone(),
-            is_sharded: false,
+            series_key: None,
             is_generated: false,
             next,
         }
     }
 
-    /// For data that the ring has routed to this node. Series on other nodes then count too.
+    /// For data that the ring has routed to this node by `series_key`. Series on other nodes then
+    /// count too.
     #[must_use]
-    pub fn sharded(self) -> Self {
+    pub fn sharded(
+        self,
+        series_key: impl Fn(SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync + 'static,
+    ) -> Self {
         Self {
-            is_sharded: true,
+            series_key: Some(Arc::new(series_key)),
             ..self
         }
     }
@@ -106,6 +117,14 @@ impl TenantGuard {
         Ok(staged)
     }
 
+    fn placement_of(&self, series: SeriesIdentity<'_>, batch: &Batch) -> SeriesPlacement {
+        match &self.series_key {
+            Some(key_of) => key_of(series).map_or(SeriesPlacement::Local, SeriesPlacement::Key),
+            None if batch.context.is_sharded => SeriesPlacement::UnknownKey,
+            None => SeriesPlacement::Local,
+        }
+    }
+
     /// Marks the series of a batch as active. If some exceed the limit, returns which ones to keep
     /// and the error for the others.
     fn find_excess_series(
@@ -122,7 +141,7 @@ impl TenantGuard {
             return Ok(None);
         }
         active.only_observes = policy.only_observes;
-        active.is_sharded |= self.is_sharded;
+        active.is_sharded |= self.series_key.is_some();
         let now = self.tenants.now();
         let ha_labels = active.ha_labels().cloned();
         let mut is_out_of_memory = false;
@@ -130,8 +149,9 @@ impl TenantGuard {
         let admitted = series_keys::classify(
             &batch.payload,
             ha_labels.as_ref(),
-            |hash, replica, labels| {
-                let admission = active.admit(hash, replica, labels, now);
+            |hash, replica, identity, labels| {
+                let placement = || self.placement_of(identity, batch);
+                let admission = active.admit(hash, replica, labels, placement, now);
                 is_out_of_memory |= admission == SeriesAdmission::OutOfMemory;
                 admission == SeriesAdmission::Accepted
             },

@@ -5,6 +5,11 @@
 
 use std::collections::HashMap;
 
+use super::{
+    series_moves::RingChange,
+    series_set::{SeriesPlacement, SeriesSet},
+};
+
 /// Further replicas count in full, so that inventing names does not lift a limit. This allows for
 /// a pair whose pods are renamed by a few restarts.
 const REPLICAS_PER_CLUSTER_MAX: usize = 8;
@@ -32,8 +37,7 @@ pub(super) struct ReplicaId {
 
 #[derive(Debug, Default)]
 struct ReplicaSeries {
-    /// The time of the last sample of each series.
-    series: HashMap<u64, u64>,
+    series: SeriesSet,
     last_seen: u64,
 }
 
@@ -60,7 +64,7 @@ impl HaReplicas {
     }
 
     /// Marks a replica as live, and returns its series. Returns `None` if there are too many.
-    pub(super) fn mark_live(&mut self, id: ReplicaId, now: u64) -> Option<&mut HashMap<u64, u64>> {
+    fn mark_live(&mut self, id: ReplicaId, now: u64) -> Option<&mut SeriesSet> {
         if self.clusters.len() >= CLUSTERS_MAX && !self.clusters.contains_key(&id.cluster) {
             return None;
         }
@@ -90,44 +94,76 @@ impl HaReplicas {
         self.clusters.get(&id.cluster).is_some_and(|replicas| {
             replicas
                 .get(&id.replica)
-                .is_some_and(|replica| replica.series.len() < count_largest(replicas))
+                .is_some_and(|replica| replica.series.counted() < count_largest(replicas))
         })
     }
 
+    /// Marks a replica as live, and records a sample of a series. Returns false if that is unknown.
+    pub(super) fn refresh(&mut self, id: ReplicaId, hash: u64, now: u64) -> bool {
+        let Some(series) = self.mark_live(id, now) else {
+            return false;
+        };
+        let before = series.counted();
+        let is_known = series.refresh(hash, now);
+        let after = series.counted();
+        if after > before {
+            let replicas = self.clusters[&id.cluster].iter();
+            let mut others = replicas.filter(|(replica, _)| **replica != id.replica);
+            self.counted += u64::from(others.all(|(_, other)| other.series.counted() < after));
+        }
+        is_known
+    }
+
     /// Adds a new series. Returns false if there are too many replicas.
-    pub(super) fn insert(&mut self, id: ReplicaId, hash: u64, now: u64) -> bool {
+    pub(super) fn insert(
+        &mut self,
+        id: ReplicaId,
+        hash: u64,
+        placement: SeriesPlacement,
+        now: u64,
+    ) -> bool {
         let is_trailing = self.is_trailing(id);
         let Some(series) = self.mark_live(id, now) else {
             return false;
         };
 
-        series.insert(hash, now);
+        series.insert(hash, placement, now);
         self.counted += u64::from(!is_trailing);
         self.tracked += 1;
         true
     }
 
+    /// See [`SeriesSet::reassign`].
+    pub(super) fn reassign(&mut self, change: &RingChange) {
+        for replica in self.clusters.values_mut().flat_map(HashMap::values_mut) {
+            replica.series.reassign(change);
+        }
+        self.recount();
+    }
+
     /// Removes the replicas and series whose last sample was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
-        self.counted = 0;
         self.tracked = 0;
         self.clusters.retain(|_, replicas| {
             replicas.retain(|_, replica| replica.last_seen >= cutoff);
             for ReplicaSeries { series, .. } in replicas.values_mut() {
-                series.retain(|_, last_seen| *last_seen >= cutoff);
-                series.shrink_to(2 * series.len());
-                self.tracked += series.len();
+                series.expire(cutoff);
+                self.tracked += series.tracked();
             }
-            self.counted += count_largest(replicas) as u64;
             !replicas.is_empty()
         });
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        self.counted = self.clusters.values().map(count_largest).sum::<usize>() as u64;
     }
 }
 
 fn count_largest(replicas: &ClusterReplicas) -> usize {
     replicas
         .values()
-        .map(|replica| replica.series.len())
+        .map(|replica| replica.series.counted())
         .max()
         .unwrap_or(0)
 }

@@ -12,6 +12,7 @@ use super::{
     rate::{RateBucket, RequestCost},
     refusal_sampler::RefusalSampler,
     series::{ActiveSeries, SeriesCapacity},
+    series_moves::SeriesMoves,
 };
 use crate::batch::{Refusal, RefusalKind, Signal, Tenant};
 
@@ -33,9 +34,6 @@ pub(super) struct TenantLimiter {
 pub(super) struct RebalanceRound<'a> {
     pub(super) elapsed: Duration,
     pub(super) peers: &'a DemandReport,
-    /// The peers' series at a recent change of the ring. They may have moved to this node, so they
-    /// do not count against it.
-    pub(super) moving: &'a DemandReport,
     pub(super) own: DemandReport,
 }
 
@@ -159,20 +157,36 @@ impl TenantLimiter {
             let demand = bucket.rebalance(round.elapsed, round.peers.get(key));
             round.own.add(key, demand);
         }
-        for (name, active) in [("series", &mut self.series), ("streams", &mut self.streams)] {
-            if let Some(limit) = active.limit.filter(|_| active.is_sharded) {
-                let key = DemandReport::key(tenant, name);
-                let limit = limit as f64;
-                let fraction = round.peers.get(key) - round.moving.get(key);
-                active.on_peers = (fraction.max(0.0) * limit).round() as u64;
-                round.own.add(key, active.within_limit() as f64 / limit);
-            }
+        for (key, limit, active) in self.shared_series(tenant) {
+            round
+                .own
+                .add(key, active.within_limit() as f64 / limit as f64);
         }
+    }
+
+    /// Updates the counts of the series and streams on other nodes.
+    pub(super) fn count_peer_series(&mut self, tenant: &Tenant, moves: &SeriesMoves) {
+        for (key, limit, active) in self.shared_series(tenant) {
+            let own = active.within_limit();
+            active.on_peers.update(moves, key, limit, own);
+        }
+    }
+
+    /// The series and streams whose limit covers the cluster, each with its report key and limit.
+    fn shared_series(
+        &mut self,
+        tenant: &Tenant,
+    ) -> impl Iterator<Item = (u64, u64, &mut ActiveSeries)> {
+        let kinds = [("series", &mut self.series), ("streams", &mut self.streams)];
+        kinds.into_iter().filter_map(move |(name, active)| {
+            let limit = active.limit.filter(|_| active.is_sharded)?;
+            Some((DemandReport::key(tenant, name), limit, active))
+        })
     }
 
     /// Whether dropping this state would change no decision.
     pub(super) fn is_disposable(&mut self) -> bool {
-        self.series.count() + self.streams.count() == 0
+        self.series.tracked() + self.streams.tracked() == 0
             && !self.buckets.iter_mut().any(RateBucket::is_empty)
             && self.queues.iter().all(|queue| queue.pending_bytes() == 0)
     }

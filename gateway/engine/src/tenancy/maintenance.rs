@@ -2,23 +2,20 @@
 
 use std::{cmp::Reverse, path::Path, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     TenantRegistry,
     demand::DemandReport,
     limiter::RebalanceRound,
     registry::{OTHER, TENANTS_KEPT},
+    series_moves::{OwnedKeys, SeriesMoves},
     usage_file::SaveScope,
 };
 use crate::{batch::Tenant, boxed, cluster::ClusterNode};
 
 /// How often a node publishes its demand.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long after a change of the ring a series may first appear on its new owner: two scrapes at
-/// the default interval.
-const SERIES_MOVE_TIME: Duration = Duration::from_secs(120);
 
 /// Seconds without a request after which a tenant keeps only its usage.
 const IDLE_SECONDS: u64 = 600;
@@ -31,23 +28,50 @@ impl TenantRegistry {
         let _inbox = self.open_usage_inbox(cluster);
         let mut owners = cluster.owners();
         let mut last_round = Instant::now();
-        let mut ring_changed = Instant::now();
-        let mut moving = DemandReport::default();
-        let mut previous = DemandReport::sum(&cluster.peer_demands().await);
+        let mut moves = SeriesMoves::default();
         loop {
-            sleep(REBALANCE_INTERVAL).await;
+            let is_due = tokio::select! {
+                biased;
+                () = sleep_until(last_round + REBALANCE_INTERVAL) => true,
+                Ok(()) = owners.changed() => false,
+            };
             let reports = cluster.peer_demands().await;
             let peers = DemandReport::sum(&reports);
-            if owners.borrow_and_update().has_changed() {
-                moving = previous;
-                ring_changed = Instant::now();
-            } else if ring_changed.elapsed() > SERIES_MOVE_TIME {
-                moving = DemandReport::default();
+            let snapshot = owners.borrow_and_update().clone();
+            let owned = || OwnedKeys::new(snapshot.shared());
+            let must_reassign = moves.observe(snapshot.fingerprint(), owned, &peers, self.now());
+            self.follow_moves(&moves, must_reassign).await;
+
+            if is_due {
+                let elapsed = std::mem::replace(&mut last_round, Instant::now()).elapsed();
+                let own = self.rebalance(elapsed, &peers);
+                cluster.set_demand(&own.encode(reports.len() + 1)).await;
             }
-            let elapsed = std::mem::replace(&mut last_round, Instant::now()).elapsed();
-            let own = self.rebalance(elapsed, &peers, &moving);
-            cluster.set_demand(&own.encode(reports.len() + 1)).await;
-            previous = peers;
+        }
+    }
+
+    /// Updates each tenant's count of series on the other nodes and, if `must_reassign`, on this one.
+    pub(super) async fn follow_moves(&self, moves: &SeriesMoves, must_reassign: bool) {
+        let Some(policy) = self.0.policy.load_full() else {
+            return;
+        };
+        let states = self.states();
+        // All tenants first, so that none rejects moved series while another one is reassigned.
+        for (tenant, state) in &states {
+            if let Some(limiter) = &mut state.lock().limiter {
+                limiter.configure(tenant, &policy);
+                limiter.count_peer_series(tenant, moves);
+            }
+        }
+        if !must_reassign {
+            return;
+        }
+        for (_, state) in &states {
+            if let Some(limiter) = &mut state.lock().limiter {
+                limiter.series.reassign(&moves.change);
+                limiter.streams.reassign(&moves.change);
+            }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -64,16 +88,10 @@ impl TenantRegistry {
     }
 
     /// Updates this node's share of each limit, and returns its demand.
-    pub(super) fn rebalance(
-        &self,
-        elapsed: Duration,
-        peers: &DemandReport,
-        moving: &DemandReport,
-    ) -> DemandReport {
+    pub(super) fn rebalance(&self, elapsed: Duration, peers: &DemandReport) -> DemandReport {
         let mut round = RebalanceRound {
             elapsed,
             peers,
-            moving,
             own: DemandReport::default(),
         };
         if let Some(policy) = self.0.policy.load_full() {

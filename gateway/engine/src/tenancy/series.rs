@@ -1,7 +1,7 @@
 //! The active metric series or log streams of one tenant.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     fmt,
     sync::{
         Arc, OnceLock,
@@ -14,6 +14,8 @@ use protos::StateCharge;
 use super::{
     ha_replicas::{HaLabels, HaReplicas, ReplicaId},
     series_keys::HashedLabels,
+    series_moves::{PeerSeries, RingChange},
+    series_set::{SeriesPlacement, SeriesSet},
 };
 use crate::batch::Tenant;
 
@@ -24,7 +26,7 @@ const SAMPLE_SERIES: u64 = 64;
 const SAMPLE_LABELS: usize = 64;
 const LABEL_NAME_MAX: usize = 128;
 
-/// The typical memory of a tracked series, which uses 20 to 40 bytes.
+/// The typical memory of a tracked series, which uses 24 to 48 bytes.
 const TYPICAL_SERIES_BYTES: u64 = 32;
 
 /// The state memory that a series is charged.
@@ -89,31 +91,29 @@ pub(super) enum SeriesAdmission {
 #[derive(Debug)]
 pub(super) struct ActiveSeries {
     tenant: Tenant,
-    /// The time of the last item of each series, in seconds since the process started.
-    last_seen: HashMap<u64, u64>,
-    /// The same for series over the limit that were accepted because it is only observed.
-    observed: HashMap<u64, u64>,
+    admitted: SeriesSet,
+    /// The series over the limit that were accepted because it is only observed.
+    observed: SeriesSet,
     pub(super) only_observes: bool,
     capacity: Arc<SeriesCapacity>,
     /// The series that `capacity` covers. `charge` covers the others.
     free_series: usize,
     charge: StateCharge,
-    /// The series of HA replicas, which are not in `last_seen`.
+    /// The series of HA replicas, which are not in `admitted`.
     pub(super) replicas: Option<Box<HaReplicas>>,
     growth: LabelGrowth,
     pub(super) limit: Option<u64>,
     /// Whether the ring assigns the series, so that no other node counts the same ones.
     pub(super) is_sharded: bool,
-    /// The tenant's sharded series on the other nodes.
-    pub(super) on_peers: u64,
+    pub(super) on_peers: PeerSeries,
 }
 
 impl ActiveSeries {
     pub(super) fn new(tenant: &Tenant, capacity: Arc<SeriesCapacity>) -> Self {
         Self {
             tenant: tenant.clone(),
-            last_seen: HashMap::new(),
-            observed: HashMap::new(),
+            admitted: SeriesSet::default(),
+            observed: SeriesSet::default(),
             only_observes: false,
             capacity,
             free_series: 0,
@@ -122,16 +122,22 @@ impl ActiveSeries {
             growth: LabelGrowth::default(),
             limit: None,
             is_sharded: false,
-            on_peers: 0,
+            on_peers: PeerSeries::default(),
         }
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.within_limit() + self.observed.len() as u64
+        self.within_limit() + self.observed.counted() as u64
+    }
+
+    /// The number of series in memory, including those that have moved to another node.
+    pub(super) fn tracked(&self) -> usize {
+        let in_replicas = self.replicas.as_ref().map(|replicas| replicas.tracked);
+        self.admitted.tracked() + self.observed.tracked() + in_replicas.unwrap_or(0)
     }
 
     pub(super) fn within_limit(&self) -> u64 {
-        self.last_seen.len() as u64
+        self.admitted.counted() as u64
             + self
                 .replicas
                 .as_ref()
@@ -156,46 +162,49 @@ impl ActiveSeries {
         hash: u64,
         replica: Option<ReplicaId>,
         labels: HashedLabels<'_, '_>,
+        find_placement: impl FnOnce() -> SeriesPlacement,
         now: u64,
     ) -> SeriesAdmission {
-        let in_replica = self
+        let is_in_replica = self
             .replicas
             .as_mut()
             .zip(replica)
-            .and_then(|(replicas, id)| replicas.mark_live(id, now)?.get_mut(&hash));
-        if let Some(last_seen) = in_replica.or_else(|| self.last_seen.get_mut(&hash)) {
-            *last_seen = now;
+            .is_some_and(|(replicas, id)| replicas.refresh(id, hash, now));
+        if is_in_replica || self.admitted.refresh(hash, now) {
             return SeriesAdmission::Accepted;
         }
 
+        let placement = find_placement();
         let is_copy = self
             .replicas
             .as_ref()
             .zip(replica)
             .is_some_and(|(replicas, id)| replicas.is_trailing(id));
         if let Some(limit) = self.limit.filter(|_| !is_copy) {
-            let total = self.within_limit().saturating_add(self.on_peers);
+            let own = self.within_limit();
+            let total = self.on_peers.total_for(own, placement);
             if total >= limit.saturating_sub(SAMPLE_SERIES / 2).max(limit / 2) {
                 self.growth.record(hash, labels);
             }
-            if total >= limit {
+            if total >= limit && !self.on_peers.expects_series(own) {
                 if self.only_observes
-                    && (self.observed.contains_key(&hash) || self.reserve_memory(false))
+                    && !self.observed.refresh(hash, now)
+                    && self.reserve_memory(false)
                 {
-                    self.observed.insert(hash, now);
+                    self.observed.insert(hash, placement, now);
                 }
                 return SeriesAdmission::OverLimit;
             }
         }
 
-        if self.observed.remove(&hash).is_some() || self.reserve_memory(self.limit.is_some()) {
+        if self.observed.remove(hash) || self.reserve_memory(self.limit.is_some()) {
             let is_inserted = self
                 .replicas
                 .as_mut()
                 .zip(replica)
-                .is_some_and(|(replicas, id)| replicas.insert(id, hash, now));
+                .is_some_and(|(replicas, id)| replicas.insert(id, hash, placement, now));
             if !is_inserted {
-                self.last_seen.insert(hash, now);
+                self.admitted.insert(hash, placement, now);
             }
         } else if self.limit.is_some() && !self.only_observes {
             return SeriesAdmission::OutOfMemory;
@@ -218,19 +227,24 @@ impl ActiveSeries {
         self.charge.grow(SERIES_BYTES)
     }
 
+    /// See [`SeriesSet::reassign`].
+    pub(super) fn reassign(&mut self, change: &RingChange) {
+        self.admitted.reassign(change);
+        self.observed.reassign(change);
+        if let Some(replicas) = &mut self.replicas {
+            replicas.reassign(change);
+        }
+    }
+
     /// Removes the series whose last item was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
-        let mut tracked = 0;
-        for series in [&mut self.last_seen, &mut self.observed] {
-            series.retain(|_, last_seen| *last_seen >= cutoff);
-            series.shrink_to(2 * series.len());
-            tracked += series.len();
-        }
+        self.admitted.expire(cutoff);
+        self.observed.expire(cutoff);
         if let Some(replicas) = &mut self.replicas {
             replicas.expire(cutoff);
-            tracked += replicas.tracked;
         }
 
+        let tracked = self.tracked();
         self.capacity
             .release(self.free_series.saturating_sub(tracked));
         self.free_series = self.free_series.min(tracked);

@@ -4,17 +4,28 @@ use protos::{Attribute, DataPoint, Metric, SplitGranularity, prometheus};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::ha_replicas::{HaLabels, ReplicaId};
-use crate::batch::{LokiPayload, Payload, Refusal, otlp_series};
+use crate::batch::{Labels, LokiPayload, Payload, Refusal, otlp_series};
 
 /// The labels of a series, each with a hash of its value. They are computed only when read.
 pub(super) type HashedLabels<'i, 'a> = &'i mut dyn Iterator<Item = (&'a str, u64)>;
 
-/// Calls `keep` with the hash, HA replica and labels of each Prometheus series, OTLP data point or
-/// Loki stream, and returns the results in order.
+/// The part of a series or stream from which its ring key is derived.
+#[derive(Clone, Copy)]
+pub enum SeriesIdentity<'a> {
+    /// The labels of a Prometheus series.
+    Prometheus(prometheus::Labels<'a>),
+    /// The labels of a Loki stream.
+    Loki(&'a Labels),
+    /// The encoded resource of an OTLP data point.
+    OtlpResource(&'a [u8]),
+}
+
+/// Calls `keep` with the hash, HA replica, identity and labels of each Prometheus series, OTLP data
+/// point or Loki stream, and returns the results in order.
 pub(super) fn classify(
     payload: &Payload,
     ha_labels: Option<&HaLabels>,
-    mut keep: impl FnMut(u64, Option<ReplicaId>, HashedLabels<'_, '_>) -> bool,
+    mut keep: impl FnMut(u64, Option<ReplicaId>, SeriesIdentity<'_>, HashedLabels<'_, '_>) -> bool,
 ) -> Result<Vec<bool>, Refusal> {
     let mut admitted = Vec::new();
     match payload {
@@ -22,31 +33,44 @@ pub(super) fn classify(
             for labels in prometheus::series(request.body()).map(|series| series.labels()) {
                 let hash = xxh3_64(labels.encoded());
                 let replica = ha_labels.and_then(|names| find_series_replica(names, labels));
-                admitted.push(keep(hash, replica, &mut labels.iter().map(hash_label)));
+                let identity = SeriesIdentity::Prometheus(labels);
+                admitted.push(keep(
+                    hash,
+                    replica,
+                    identity,
+                    &mut labels.iter().map(hash_label),
+                ));
             }
         }
         Payload::Loki(loki) => {
             for labels in loki.streams().iter().map(|stream| &stream.labels) {
                 let parts = labels.iter().flat_map(<[&str; 2]>::from);
                 let hash = parts.fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed));
-                admitted.push(keep(hash, None, &mut labels.iter().map(hash_label)));
+                let identity = SeriesIdentity::Loki(labels);
+                admitted.push(keep(
+                    hash,
+                    None,
+                    identity,
+                    &mut labels.iter().map(hash_label),
+                ));
             }
         }
         Payload::Otlp(otlp) => {
             let body = otlp.bytes();
             let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
             for resource in protos::resources(&body) {
-                let identity = otlp_series::hash_resource(resource);
+                let identity = SeriesIdentity::OtlpResource(resource.bytes());
+                let seed = otlp_series::hash_resource(resource);
                 let shared: Vec<_> = resource.attributes().map(hash_attribute).collect();
                 let metrics = resource.scopes().flat_map(|scope| scope.entries());
                 for metric in metrics.map(Metric::new) {
                     let name = hash_label((prometheus::NAME, metric.name()));
                     for point in metric.points() {
-                        let hash =
-                            otlp_series::hash_attributes(point.attributes(), identity ^ name.1);
+                        let hash = otlp_series::hash_attributes(point.attributes(), seed ^ name.1);
                         let own = point.attributes().map(hash_attribute).chain([name]);
                         let replica = ha_labels.and_then(|names| find_point_replica(names, point));
-                        admitted.push(keep(hash, replica, &mut own.chain(shared.iter().copied())));
+                        let mut labels = own.chain(shared.iter().copied());
+                        admitted.push(keep(hash, replica, identity, &mut labels));
                     }
                 }
             }

@@ -1,12 +1,15 @@
+mod moves;
+
 use std::{sync::Arc, time::Duration};
 
+use ring::RingKey;
 use tokio::time::advance;
 
 use super::{demand::DemandReport, registry::TENANTS_KEPT, *};
 use crate::{
     batch::{
-        Batch, BatchContext, Consumer, LokiEntry, LokiPayload, LokiStream, RefusalKind, Signal,
-        StagedWrites, Tenant,
+        Batch, BatchContext, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, RefusalKind,
+        Signal, StagedWrites, Tenant,
     },
     telemetry::MetricsRegistry,
 };
@@ -69,15 +72,26 @@ fn new_registry(policy: &Arc<TenantPolicy>) -> TenantRegistry {
     registry
 }
 
+fn stream_key(labels: &Labels) -> RingKey {
+    RingKey::from_identity(labels.to_string().as_bytes())
+}
+
 async fn run_guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
+    let guard = unsharded_guard(node).sharded(|series| match series {
+        SeriesIdentity::Loki(labels) => Some(stream_key(labels)),
+        _ => None,
+    });
+    guard.consume(batch).await.unwrap()
+}
+
+fn unsharded_guard(node: &TenantRegistry) -> TenantGuard {
     struct NullConsumer;
     impl Consumer for NullConsumer {
         fn consume(&self, _: Batch) -> crate::batch::ConsumeFuture<'_> {
             Box::pin(async { Ok(StagedWrites::nothing()) })
         }
     }
-    let guard = TenantGuard::new(node, &"receiver".into(), Arc::new(NullConsumer)).sharded();
-    guard.consume(batch).await.unwrap()
+    TenantGuard::new(node, &"receiver".into(), Arc::new(NullConsumer))
 }
 
 /// One round of gossip, in which each node sees the reports of the previous round.
@@ -86,11 +100,7 @@ fn exchange_reports(nodes: &[TenantRegistry], reports: &mut [String]) {
     for (index, node) in nodes.iter().enumerate() {
         let mut others = previous.clone();
         others.remove(index);
-        let own = node.rebalance(
-            SECOND,
-            &DemandReport::sum(&others),
-            &DemandReport::default(),
-        );
+        let own = node.rebalance(SECOND, &DemandReport::sum(&others));
         reports[index] = own.encode(nodes.len());
     }
 }
@@ -176,26 +186,6 @@ async fn existing_streams_keep_flowing_and_idle_ones_make_space() {
     advance(40 * SECOND).await;
     node.evict();
     assert_eq!(run_guard(&node, loki_batch("a", 50..60)).await.rejected, 4);
-}
-
-#[tokio::test(start_paused = true)]
-async fn streams_on_other_nodes_count_unless_they_may_be_moving() {
-    let nodes = [(); 2].map(|()| new_registry(&policy_with(stream_limit(10))));
-    run_guard(&nodes[0], loki_batch("a", 0..6)).await;
-    run_guard(&nodes[1], loki_batch("a", 6..8)).await;
-    let mut reports = vec![String::new(); 2];
-    exchange_reports(&nodes, &mut reports);
-    exchange_reports(&nodes, &mut reports);
-    assert_eq!(
-        run_guard(&nodes[1], loki_batch("a", 6..20)).await.rejected,
-        10
-    );
-    let peers = DemandReport::sum(&reports[..1]);
-    nodes[1].rebalance(SECOND, &peers, &peers);
-    assert_eq!(
-        run_guard(&nodes[1], loki_batch("a", 0..6)).await.rejected,
-        0
-    );
 }
 
 #[test]

@@ -5,6 +5,7 @@ use engine::{
     batch::{self, OtlpPayload, OtlpProfilesPayload, Payload, Refusal},
     cluster::Workload,
     graph::ComponentError,
+    tenancy::SeriesIdentity,
 };
 use protos::{Resource, Signal, Span, SplitGranularity};
 use ring::{Ring, RingKey};
@@ -145,6 +146,16 @@ impl ShardFormat for ShardingKeys {
             (part.bucket as usize, Payload::Otlp(otlp))
         });
         Ok(shards.collect())
+    }
+
+    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+        match (series, self.metrics) {
+            (
+                SeriesIdentity::OtlpResource(resource),
+                ShardingKey::Resource | ShardingKey::Service,
+            ) => Some(self.metrics.ring_key(resource)),
+            _ => None,
+        }
     }
 
     fn size(&self, payload: &Payload) -> u64 {

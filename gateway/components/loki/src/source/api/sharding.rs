@@ -10,6 +10,7 @@ use engine::{
     cluster::{Ring, RingKey, Workload},
     graph::ComponentError,
     ingest::{AcceptedBatch, Intake},
+    tenancy::SeriesIdentity,
 };
 use prost::Message;
 use support::sharding::{ShardFormat, ShardRouter};
@@ -96,6 +97,13 @@ impl ShardFormat for StreamShards {
         workload.record_costs(costs);
         let shard = |(owner, streams)| (owner, Payload::Loki(LokiPayload::new(streams)));
         Ok(shards.into_iter().map(shard).collect())
+    }
+
+    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+        match series {
+            SeriesIdentity::Loki(labels) => Some(stream_key(labels)),
+            _ => None,
+        }
     }
 
     fn size(&self, payload: &Payload) -> u64 {

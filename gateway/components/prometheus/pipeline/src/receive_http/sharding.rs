@@ -5,6 +5,7 @@ use engine::{
     batch::{Payload, PrometheusPayload, Refusal, Signal},
     cluster::{Ring, RingKey, Workload},
     graph::ComponentError,
+    tenancy::SeriesIdentity,
 };
 use protos::{
     Budget,
@@ -33,6 +34,13 @@ impl ShardFormat for SeriesShards {
             |labels| owner_of(series_key(labels, &mut scratch)),
             |family| owner_of(RingKey::from_identity(family.as_bytes())),
         ))
+    }
+
+    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+        match series {
+            SeriesIdentity::Prometheus(labels) => Some(series_key(labels, &mut Vec::new())),
+            _ => None,
+        }
     }
 
     fn size(&self, payload: &Payload) -> u64 {

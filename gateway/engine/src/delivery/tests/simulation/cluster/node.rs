@@ -39,6 +39,7 @@ use crate::{
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, ShardFormat, ShardRouter},
     services::Services,
+    tenancy::SeriesIdentity,
 };
 
 /// What clients and peers can reach of a process.
@@ -274,6 +275,15 @@ impl ShardFormat for SeriesShards {
         Ok(payload
             .prometheus()?
             .partition(|labels| owner(labels.get("__name__")), owner))
+    }
+
+    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+        match series {
+            SeriesIdentity::Prometheus(labels) => {
+                Some(RingKey::from_identity(labels.get("__name__").as_bytes()))
+            }
+            _ => None,
+        }
     }
 
     fn size(&self, _: &Payload) -> u64 {
