@@ -48,7 +48,7 @@ PYTHON := PYTHONPATH=$(E2E) python3 -B
 LOADTEST := $(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest
 KUBERNETES := $(TOOLS)/kubernetes
 # The recent commits have kafka_log, and order the samples of a cluster.
-RECENT_COMMITS := 60d7fa5b bbe24c16 de656648
+RECENT_COMMITS := 60d7fa5b bbe24c16 de656648 99e5d7c05
 EARLY_COMMITS := 681dae0 1abed3ef
 OLD_COMMITS := $(EARLY_COMMITS) $(RECENT_COMMITS)
 # Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.

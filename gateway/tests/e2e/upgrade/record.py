@@ -15,6 +15,7 @@ import hashlib
 import http.server
 import json
 import re
+import socket
 import struct
 import subprocess
 import sys
@@ -378,6 +379,21 @@ def record_agent(recording, path):
             archive.write(log, f"logs/{log.name}")
 
 
+def read_commit(broker, topic, partition):
+    """Sends an OffsetFetch request of version 1. The client library reads past the end of a commit's metadata."""
+    name = struct.pack(">h", len(topic)) + topic.encode()
+    request = struct.pack(">hhih", 9, 1, 0, 0) + name + struct.pack(">i", 1) + name + struct.pack(">ii", 1, partition)
+    with socket.create_connection(tuple(broker.rsplit(":", 1)), 30) as connection, connection.makefile("rb") as stream:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        response = stream.read(int.from_bytes(stream.read(4), "big"))
+    # The correlation ID, the number of topics, the topic, the number of partitions and the partition come first.
+    entry = response[4 + 4 + len(name) + 4 + 4 :]
+    offset, length = struct.unpack_from(">qh", entry)
+    if entry[-2:] != bytes(2):
+        raise SystemExit(f"failed to read the commit of {topic}: {response!r}")
+    return {"offset": offset, "metadata": entry[10 : 10 + max(length, 0)].decode()} if offset >= 0 else None
+
+
 def read_partition(broker, topic, partition):
     """Returns the messages of a partition, and the commit of the topic's consumer group."""
 
@@ -387,7 +403,6 @@ def read_partition(broker, topic, partition):
     consumer = Consumer({"bootstrap.servers": broker, "group.id": topic, "enable.auto.commit": False})
     with contextlib.closing(consumer):
         start = TopicPartition(topic, partition, 0)
-        [commit] = consumer.committed([TopicPartition(topic, partition)], 30)
         _, end = consumer.get_watermark_offsets(start, 30)
         consumer.assign([start])
         messages = [
@@ -399,8 +414,7 @@ def read_partition(broker, topic, partition):
             }
             for message in (consumer.poll(30) for _ in range(end))
         ]
-    committed = {"offset": commit.offset, "metadata": commit.metadata or ""} if commit.offset >= 0 else None
-    return {"messages": messages, "commit": committed}
+    return {"messages": messages, "commit": read_commit(broker, topic, partition)}
 
 
 def record_kafka(recording, path):

@@ -64,7 +64,41 @@ async fn kafka_messages_of_de656648_are_delivered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_of_de656648_remembers_its_cluster() {
-    let recording = Recording::extract("de656648", "members.zip");
+    check_members("de656648").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_of_de656648_resumes_its_files_and_cached_configuration() {
+    check_agent("de656648").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_99e5d7c05_is_delivered_by_a_single_node() {
+    check_single_node("99e5d7c05").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_99e5d7c05_is_delivered_by_a_cluster_member() {
+    check_cluster_member("99e5d7c05").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_messages_of_99e5d7c05_are_delivered() {
+    check_kafka("99e5d7c05").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_of_99e5d7c05_remembers_its_cluster() {
+    check_members("99e5d7c05").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_of_99e5d7c05_resumes_its_files_and_cached_configuration() {
+    check_agent("99e5d7c05").await;
+}
+
+async fn check_members(commit: &str) {
+    let recording = Recording::extract(commit, "members.zip");
     let flags = recording.cluster_flags();
     let flags = flags.each_ref().map(String::as_str);
     let url = ItemBackend::default().start().await;
@@ -83,9 +117,8 @@ async fn member_of_de656648_remembers_its_cluster() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn agent_of_de656648_resumes_its_files_and_cached_configuration() {
-    let recording = Recording::extract("de656648", "agent.zip");
+async fn check_agent(commit: &str) {
+    let recording = Recording::extract(commit, "agent.zip");
     let backend = ItemBackend::default();
     let log = recording.directory.path().join("log");
     // The paths of the logs depend on the working directory, and the fleet server is down.
