@@ -40,7 +40,8 @@ pub use clock_order::HandoverTimes;
 #[doc(hidden)]
 pub use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
-    BLOCK_HASH, DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
+    BLOCK_HASH, DeliverySchedule, KeyTenure, LOGS_BEHIND_MAX, LogHead, OrderStamp, QueueHead,
+    QueueScopes, unix_milliseconds,
 };
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;

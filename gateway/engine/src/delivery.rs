@@ -41,6 +41,7 @@ mod verdict;
 pub(crate) use batch_record::record_of_frame;
 pub use batch_record::{batch_of, body_of, record_of};
 pub use bisect::error_parser::{RejectionRules, split_by_reason};
+pub(crate) use consumer::log_times::oldest_line;
 pub use dead_letter::{
     DeadLetter,
     scan::DeadLetterScan,

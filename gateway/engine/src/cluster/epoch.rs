@@ -6,12 +6,15 @@
 //! [heads](QueueHead) of the queues that hold earlier epochs. Series that moved wait for the epochs
 //! before their move, and other series never wait.
 //!
-//! A record waits only for lower epochs, so nodes cannot deadlock.
+//! A record waits only for lower epochs, so nodes cannot deadlock. Logs follow a
+//! [looser order](log_head).
 //!
 //! Epoch numbers are at least the Unix time in milliseconds. Their order does not depend on that,
 //! but it lets them be compared with unstamped records and with the WAL of another cluster.
 
 mod head;
+mod log_head;
+mod log_scan;
 mod scan;
 mod stamp;
 mod tenure;
@@ -21,11 +24,15 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-pub(super) use self::scan::{BacklogScan, BacklogScanner};
 pub(crate) use self::{
     head::{BLOCK_HASH, QueueHead, QueueScopes},
+    log_head::{LOGS_BEHIND_MAX, LogHead, PeerLogHeads},
     stamp::OrderStamp,
     tenure::KeyTenure,
+};
+pub(super) use self::{
+    log_scan::{LogBacklogs, LogScanner},
+    scan::{BacklogScan, BacklogScanner},
 };
 use super::{FailingQueues, HandoverTimes};
 use crate::batch::QueueLocation;
@@ -42,6 +49,9 @@ pub(crate) struct DeliverySchedule {
     pub(crate) peer_heads: BTreeMap<QueueHead, Vec<String>>,
     /// This node's backlogs, by [`QueueScopes::tenant`].
     pub(crate) local_heads: HashMap<u32, Vec<(QueueLocation, QueueHead)>>,
+    pub(crate) peer_log_heads: PeerLogHeads,
+    /// This node's backlogs of logs, by [`QueueScopes::tenant`].
+    pub(crate) local_log_heads: HashMap<u32, Vec<(QueueLocation, LogHead)>>,
     /// How long a backlog that makes no progress is awaited.
     pub(crate) order_timeout: Duration,
     /// Written by the consumers of the queues.

@@ -38,7 +38,9 @@ pub(super) use self::{
 use super::{
     NodeClock, OrderStamp, OrderTimeout, OwnershipSnapshot, Quorum,
     clock_order::{HANDOVERS_FILE, HandoverTimes},
-    epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
+    epoch::{
+        BacklogScan, BacklogScanner, DeliverySchedule, LogScanner, QueueHead, unix_milliseconds,
+    },
     order_timeout::has_metrics_backlog,
     roster::Roster,
     withdrawal::is_withdrawn,
@@ -58,6 +60,9 @@ const LEASE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often an idle node checks whether it was stalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stands for the epoch that a handover will start. Logs are routed by its ring already.
+const NEXT_EPOCH: u64 = u64::MAX;
 
 /// The inputs and outputs of this node's handovers.
 pub(super) struct Handovers {
@@ -116,6 +121,7 @@ impl Handovers {
             schedule: self.schedule.clone(),
             reported: watch::Sender::default(),
             scanner: BacklogScanner::default(),
+            log_scanner: LogScanner::default(),
         };
         let scan = reporter.scan().await;
         reporter.reported.send_replace(scan);
@@ -126,6 +132,7 @@ impl Handovers {
         self.schedule.send_modify(|schedule| {
             schedule.epoch = epoch;
             schedule.peer_heads = peers.heads(view.me());
+            schedule.peer_log_heads = peers.log_heads(&view, NEXT_EPOCH);
             schedule.order_timeout = self.order_timeout.long;
             schedule.handover_times = handover_times;
             schedule.tenure.record_release((self.clock)());
@@ -236,8 +243,10 @@ impl HandoverTask {
         self.update_waits(view, is_stopped);
         let peers = self.peers.running();
         let has_regained_quorum = self.update_roster(view, &peers);
+        let epoch = self.deadline.map_or(self.report.epoch, |_| NEXT_EPOCH);
         self.node.schedule.send_modify(|schedule| {
             schedule.peer_heads = self.peers.heads(view.me());
+            schedule.peer_log_heads = self.peers.log_heads(view, epoch);
             schedule.tenure.expire(schedule.oldest_awaited_epoch());
         });
 
@@ -456,6 +465,8 @@ impl HandoverTask {
         self.report.awaited = self.peers.absent_epochs();
         self.report.set_awaited_names(self.peers.absent_names());
         self.report.replaced = self.peers.replaced_epochs();
+        self.report.absent_logs = self.peers.absent_logs();
+        self.report.set_log_heads(&scan.logs);
     }
 }
 

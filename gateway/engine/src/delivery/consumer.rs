@@ -165,11 +165,23 @@ impl QueueConsumer {
     }
 
     /// Whether a new consumer could take over without loss: the queue is empty, and this one has
-    /// used no halvings and recorded no slow link.
+    /// used no halvings, recorded no slow link and passed no stalled backlog.
     pub(super) fn is_replaceable(&self) -> bool {
         self.queue.pending_records() == 0
             && self.sender.halving_budget.is_full()
             && self.sender.link.split_bytes().is_none()
+            && !self
+                .order
+                .as_ref()
+                .is_some_and(RecordOrder::has_overtaken_logs)
+    }
+
+    /// See [`RecordOrder::until_retry_is_overdue`].
+    async fn until_retry_is_overdue(&self, is_delay_requested: bool) {
+        match &self.order {
+            Some(order) => order.until_retry_is_overdue(is_delay_requested).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Whether another queue has older data that must be delivered first.
@@ -306,8 +318,8 @@ impl QueueConsumer {
         }
     }
 
-    /// Waits for the backoff, with at most one round of probes. A successful probe or a drain
-    /// ends it early. So does new data, which can serve as a probe, if the queue `is_idle`.
+    /// Waits for the backoff, with at most one round of probes. A successful probe, a drain or
+    /// a waiting node ends it early. So does new data, which can serve as a probe, if the queue `is_idle`.
     async fn back_off(
         &self,
         state: &mut RetryState,
@@ -347,6 +359,7 @@ impl QueueConsumer {
             biased;
             () = sleep_until(deadline) => {}
             () = shutdown.draining(), if !was_draining => state.cancel_delays(),
+            () = self.until_retry_is_overdue(failure.requested_delay().is_some()) => state.cancel_delays(),
             () = new_data, if may_end_early => prober.make_due(),
         }
         if timing == Some(ProbeTiming::BeforeRetry) {

@@ -7,8 +7,10 @@
 //!
 //! A node's main queue does not stop for the first reason. It [parks](super::parking) those series.
 //!
-//! Records without an epoch are [compared by time](ClockPosition).
+//! Records without an epoch are [compared by time](ClockPosition). Across nodes, [logs] are compared
+//! by the timestamps of their lines.
 
+mod logs;
 mod stall;
 
 use std::{
@@ -23,14 +25,17 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use self::stall::StallTracker;
+use self::{
+    logs::{KnownBacklogs, LogOrder, OrderedRecord},
+    stall::{Blocker, StallTracker},
+};
 use super::{
-    QueueName,
+    PayloadFormat, QueueName,
     pair::{QueuePair, QueueSlot},
     record::{self, StoredRecord},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation},
+    batch::{QueueKey, QueueLocation, Signal},
     cluster::{
         ClockPosition, ClusterNode, FailingQueues, OrderStamp, QueueHead, QueueScopes,
         unix_milliseconds,
@@ -45,6 +50,13 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// How long a stalled queue is awaited outside a cluster.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// How often an awaited queue retries within the order timeout. A waiting node that gives up loses the
+/// backlog if an outage has ended since the last retry, so these are frequent. They are rarer if the
+/// backend has requested a delay.
+const RETRIES_PER_TIMEOUT: u32 = 8;
+const DELAYED_RETRIES_PER_TIMEOUT: u32 = 2;
+const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// A longer wait is logged. Every handover causes a short one.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -65,11 +77,15 @@ pub(crate) struct RecordOrder {
     ledger: Ledger,
     /// The queue's name and where it reports failures, if it is ordered across nodes.
     failing: Option<(String, FailingQueues)>,
-    /// `None` if the queue is not ordered across nodes.
+    /// `None` unless the queue holds metrics that are ordered across nodes.
     scopes: Option<QueueScopes>,
     /// The scopes of the other names that peers may have for the queue.
     aliases: Vec<QueueScopes>,
     block_scope: u32,
+    /// `None` unless the queue holds logs that are ordered across nodes.
+    logs: Option<LogOrder>,
+    /// Whether a record follows the data that was accepted before it.
+    is_ordered: bool,
     pair: Arc<QueuePair>,
     location: QueueLocation,
     timeout: Duration,
@@ -77,34 +93,48 @@ pub(crate) struct RecordOrder {
 }
 
 impl RecordOrder {
-    /// Returns `None` for failing data, which had its turn before it was parked.
+    /// Returns `None` if the queue never waits. Failing data had its turn before it was parked.
     pub(super) fn new(
         services: &Services,
         destination: &QueueName,
         queue: &wal::Queue,
         slot: &QueueSlot,
+        format: PayloadFormat,
     ) -> Option<Self> {
+        if !format.needs_order() || slot.location.is_parked() {
+            return None;
+        }
         let cluster = services.cluster();
         // A shared log orders its data itself, and keeps the backlog of a departed node.
         let is_replicated = services
             .shared_log()
             .get()
             .is_some_and(|log| log.replicates(queue.name()));
-        let scopes = QueueScopes::from_name(queue.name())
-            .filter(|_| cluster.is_clustered() && !is_replicated);
+        let (owner, key) = QueueKey::parse(queue.name())?;
+        let is_logs = key.signal == Signal::Logs;
+        // Each node writes its logs to a file of its own.
+        let is_local = is_logs && services.queues().address_of(owner).is_none();
+        let scopes = QueueScopes::of_signal(queue.name(), key.signal)
+            .filter(|_| cluster.is_clustered() && !is_replicated && !is_local);
         let timeout = scopes
             .and(cluster.schedule())
             .map_or(LOCAL_TIMEOUT, |schedule| schedule.order_timeout);
 
-        let (_, key) = QueueKey::parse(queue.name())?;
         let aliases = scopes
             .iter()
             .flat_map(|_| destination.aliases(services.wal()));
         let aliases = aliases.filter_map(|alias| {
-            QueueScopes::from_name(&key.queue_name(&alias, QueueLocation::First))
+            QueueScopes::of_signal(&key.queue_name(&alias, QueueLocation::First), key.signal)
+        });
+        let aliases: Vec<_> = aliases.collect();
+        let block_scope = scopes.map_or(0, |_| {
+            QueueScopes::block_scope(services.wal(), queue.name())
         });
 
-        (!slot.location.is_parked()).then(|| Self {
+        let logs = scopes.filter(|_| is_logs);
+        let logs = logs.map(|scopes| LogOrder::new(queue.name(), scopes, &aliases, block_scope));
+        let scopes = scopes.filter(|_| !is_logs);
+        (format.is_ordered() || logs.is_some()).then(|| Self {
             cluster: cluster.clone(),
             outage_log: services.outage_log().clone(),
             ledger: services.ledger().clone(),
@@ -112,10 +142,10 @@ impl RecordOrder {
                 .and(cluster.schedule())
                 .map(|schedule| (queue.name().to_owned(), schedule.failing_queues.clone())),
             scopes,
-            aliases: aliases.collect(),
-            block_scope: scopes.map_or(0, |_| {
-                QueueScopes::block_scope(services.wal(), queue.name())
-            }),
+            aliases,
+            block_scope,
+            logs,
+            is_ordered: format.is_ordered(),
             pair: slot.pair.clone(),
             location: slot.location,
             timeout,
@@ -123,7 +153,7 @@ impl RecordOrder {
         })
     }
 
-    /// Whether the queue is ordered across nodes.
+    /// Whether the queue is ordered across nodes by epochs.
     pub(super) fn has_epochs(&self) -> bool {
         self.scopes.is_some()
     }
@@ -141,7 +171,7 @@ impl RecordOrder {
 
     /// Whether a record has to wait for older data in another queue.
     pub(super) fn must_wait(&self, record: &wal::Record) -> bool {
-        let blockers = self.blockers(record);
+        let blockers = self.blockers(&OrderedRecord::new(record));
         blockers.iter().any(|head| !self.stalls().may_pass(head))
     }
 
@@ -156,8 +186,9 @@ impl RecordOrder {
     pub(super) async fn wait_for_turn(&self, queue: &str, record: &wal::Record) {
         let started = Instant::now();
         let mut is_logged = false;
+        let record = OrderedRecord::new(record);
         loop {
-            let blockers = self.blockers(record);
+            let blockers = self.blockers(&record);
             let members = self.members_with(&blockers);
             if !self.stalls().update(blockers, self.timeout) {
                 return;
@@ -179,6 +210,31 @@ impl RecordOrder {
             let _waiting = self.ledger.record_wait(queue, members);
             sleep((started.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
+    }
+
+    /// Completes when a failed request has to be retried despite its backoff, because other nodes would
+    /// otherwise stop waiting for it. Cancel safe.
+    pub(super) async fn until_retry_is_overdue(&self, is_delay_requested: bool) {
+        if self.timeout.is_zero() || self.scopes.is_none() && self.logs.is_none() {
+            return std::future::pending().await;
+        }
+        let retries = if is_delay_requested {
+            DELAYED_RETRIES_PER_TIMEOUT
+        } else {
+            RETRIES_PER_TIMEOUT
+        };
+        loop {
+            sleep((self.timeout / retries).max(RETRY_INTERVAL_MIN)).await;
+            if self.is_awaited() {
+                return;
+            }
+        }
+    }
+
+    /// Whether the queue passes a stalled backlog of logs, for which a new consumer would wait again.
+    pub(super) fn has_overtaken_logs(&self) -> bool {
+        self.log_backlogs()
+            .is_some_and(|(_, backlogs)| self.stalls().has_overtaken(backlogs.awaited()))
     }
 
     /// Records that the request that starts with this record has left the queue.
@@ -211,11 +267,29 @@ impl RecordOrder {
     }
 
     /// The other members that have these backlogs.
-    fn members_with(&self, heads: &[QueueHead]) -> BTreeSet<String> {
-        let members = heads
-            .iter()
-            .filter_map(|head| self.cluster.schedule()?.peer_heads.get(head).cloned());
+    fn members_with(&self, blockers: &[Blocker]) -> BTreeSet<String> {
+        let members = blockers.iter().filter_map(|blocker| {
+            let schedule = self.cluster.schedule()?;
+            match blocker {
+                Blocker::Queue(head) => schedule.peer_heads.get(head).cloned(),
+                Blocker::Logs { head, .. } => Some(LogOrder::members_with(&schedule, head)),
+            }
+        });
         members.flatten().collect()
+    }
+
+    /// Whether this node reports the queue as a backlog that others may wait for.
+    fn is_awaited(&self) -> bool {
+        let Some(schedule) = self.cluster.schedule() else {
+            return false;
+        };
+        if let Some(logs) = &self.logs {
+            return logs.is_awaited(&schedule);
+        }
+        let heads = self
+            .scopes
+            .and_then(|scopes| schedule.local_heads.get(&scopes.tenant));
+        heads.is_some_and(|heads| heads.iter().any(|(location, _)| *location == self.location))
     }
 
     /// During an outage no backlog makes progress, and afterwards its node has a backoff to finish.
@@ -229,7 +303,25 @@ impl RecordOrder {
     }
 
     /// The heads of the queues that the consumer has to wait for before it sends a record.
-    fn blockers(&self, record: &wal::Record) -> Vec<QueueHead> {
+    fn blockers(&self, next: &OrderedRecord<'_>) -> Vec<Blocker> {
+        let mut blockers = self
+            .log_backlogs()
+            .map_or_else(Vec::new, |(logs, backlogs)| logs.blockers(backlogs, next));
+        if self.is_ordered {
+            let heads = self.preceding_heads(next.record);
+            blockers.extend(heads.into_iter().map(Blocker::Queue));
+        }
+        blockers
+    }
+
+    /// A copy, so that the schedule is not locked while a record is decoded.
+    fn log_backlogs(&self) -> Option<(&LogOrder, KnownBacklogs)> {
+        let logs = self.logs.as_ref()?;
+        Some((logs, logs.backlogs(&*self.cluster.schedule()?)))
+    }
+
+    /// The heads of the queues with data that was accepted before a record.
+    fn preceding_heads(&self, record: &wal::Record) -> Vec<QueueHead> {
         let mut local = self.local_heads();
         let peers = self.peer_heads();
         if local.is_empty() && peers.is_empty() {

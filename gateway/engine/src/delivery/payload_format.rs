@@ -13,7 +13,10 @@ use protos::{Signal, SplitGranularity, loki, profiles, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
 use super::{bisect::item_order::ItemRun, origin_name::profile_service};
-use crate::batch::{self, RequestMetadata, otlp_series};
+use crate::{
+    batch::{self, RequestMetadata, otlp_series},
+    cluster::LOGS_BEHIND_MAX,
+};
 
 /// A family of payload formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,10 +57,6 @@ pub(super) enum OvertakePolicy {
     /// Yes.
     Always,
 }
-
-/// Loki accepts lines up to an hour (half of its default `max_chunk_age`) behind the newest of
-/// their stream. Half of that hour is reserved for sending the backlog.
-pub(super) const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Half of the hour after which Pyroscope rejects a profile by default.
 const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);

@@ -259,10 +259,10 @@ impl QueueSender {
         settings: &QueueSettings,
         is_sparse: bool,
     ) -> QueueConsumer {
-        let is_ordered = sender.payload_format.is_ordered() && !settings.accepts_out_of_order;
+        let format = sender.payload_format;
         QueueConsumer {
-            order: is_ordered
-                .then(|| RecordOrder::new(self.ctx.services(), &self.name, &queue, &slot))
+            order: (!settings.accepts_out_of_order)
+                .then(|| RecordOrder::new(self.ctx.services(), &self.name, &queue, &slot, format))
                 .flatten(),
             ctx: self.ctx.clone(),
             queue,

@@ -35,7 +35,7 @@ pub struct QueueSettings {
     pub merging: Option<crate::batch::MergeSettings>,
     /// The order in which a backlog and fresh data are sent.
     pub catch_up: CatchUp,
-    /// Whether samples are sent without waiting for older ones on other nodes.
+    /// Whether samples and log lines are sent without waiting for older ones on other nodes.
     pub accepts_out_of_order: bool,
     /// The uncompressed size above which records are not merged into a request.
     pub merge_bytes_max: u64,

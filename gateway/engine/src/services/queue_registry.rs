@@ -41,7 +41,7 @@ pub struct DestinationLimits {
     pub queue: wal::QueueLimits,
     /// How long a request is retried, unless that is unlimited.
     pub retry_time: Option<Duration>,
-    /// Whether its backend accepts samples that another node has overtaken.
+    /// Whether its backend accepts samples and log lines that another node has overtaken.
     pub accepts_out_of_order: bool,
     /// Whether it sends one request at a time.
     pub is_sequential: bool,

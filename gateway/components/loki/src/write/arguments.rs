@@ -73,6 +73,10 @@ pub struct EndpointBlock {
     /// tenant from a login.
     #[attr(default)]
     pub tenant_id: String,
+    /// Whether the backend accepts lines that are over an hour behind the newest of their stream. Lines
+    /// are then sent at once, without waiting for the backlog of another cluster node.
+    #[attr(default = false)]
+    pub accepts_out_of_order: bool,
     /// Settings of the endpoint's queue in the WAL.
     #[block(default)]
     pub queue_config: QueueConfig,
@@ -193,6 +197,7 @@ impl EndpointBlock {
                 merge_bytes_max: self.batch_size.0,
                 request_bytes_max: Some(self.batch_size.0),
                 catch_up: CatchUp::InOrder,
+                accepts_out_of_order: self.accepts_out_of_order,
                 ..QueueSettings::default()
             }),
             retry: self.push.retry(),

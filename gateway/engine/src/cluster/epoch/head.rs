@@ -13,7 +13,7 @@ const LEGACY_GROUPS: u64 = 16;
 /// The prefix of the WAL counters that hold the hash of each destination's block.
 pub(crate) const BLOCK_HASH: &str = "destination-block/";
 
-/// The hashes by which nodes refer to a metrics queue.
+/// The hashes by which nodes refer to a queue of metrics or logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueScopes {
     /// The queues of its destination and tenant.
@@ -29,12 +29,18 @@ impl QueueScopes {
 
     /// Returns `None` unless the queue holds metrics for a backend.
     pub(crate) fn from_name(queue: &str) -> Option<Self> {
+        Self::of_signal(queue, Signal::Metrics)
+    }
+
+    /// Returns `None` unless the queue holds this signal for a backend. The scopes do not depend on
+    /// the signal.
+    pub(crate) fn of_signal(queue: &str, signal: Signal) -> Option<Self> {
         let (destination, key) = QueueKey::parse(queue)?;
         exporter_type(destination)?;
 
         let tenant_hash = xxh64(key.tenant.as_str().as_bytes(), 0);
         let hash_destination = |seed| xxh64(destination.as_bytes(), seed) as u32;
-        (key.signal == Signal::Metrics).then(|| Self {
+        (key.signal == signal).then(|| Self {
             tenant: hash_destination(tenant_hash),
             destination: hash_destination(LEGACY_GROUPS),
             legacy_group: hash_destination(tenant_hash % LEGACY_GROUPS),

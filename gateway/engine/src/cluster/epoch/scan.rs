@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{QueueHead, QueueScopes, unix_milliseconds};
+use super::{LogBacklogs, QueueHead, QueueScopes, unix_milliseconds};
 use crate::batch::QueueLocation;
 
 /// Failing samples are awaited up to this age, at which backends reject them by default.
@@ -21,6 +21,7 @@ pub(in crate::cluster) struct BacklogScan {
     /// The lowest epoch in which the node still commits, or `None` if it has stopped.
     pub(in crate::cluster) open_epoch: Option<u64>,
     pub(in crate::cluster) queues: Vec<(QueueScopes, QueueLocation, QueueHead)>,
+    pub(in crate::cluster) logs: LogBacklogs,
 }
 
 impl BacklogScan {
@@ -69,7 +70,7 @@ pub(in crate::cluster) struct BacklogScanner {
 }
 
 impl BacklogScanner {
-    /// Blocks.
+    /// Returns the backlogs of metrics. Blocks.
     pub(in crate::cluster) fn scan(
         &mut self,
         wal: &wal::Wal,
@@ -130,19 +131,23 @@ impl BacklogScanner {
         queues
             .retain(|(.., head)| has_inherited || open_epoch.is_none_or(|open| head.epoch < open));
         queues.sort_by_key(|(.., head)| *head);
-        BacklogScan { open_epoch, queues }
+        BacklogScan {
+            open_epoch,
+            queues,
+            logs: LogBacklogs::default(),
+        }
     }
 }
 
 #[derive(Debug)]
-struct QueueProgress {
+pub(super) struct QueueProgress {
     position: wal::Position,
     delivered: u64,
     evicted: u64,
 }
 
 impl QueueProgress {
-    fn read(queue: &wal::Queue) -> Option<Self> {
+    pub(super) fn read(queue: &wal::Queue) -> Option<Self> {
         let position = queue.first_pending();
         let stats = queue.stats().ok()?;
         let evictions = stats
@@ -157,7 +162,7 @@ impl QueueProgress {
     }
 
     /// A stuck queue that only drops its oldest records must not keep other nodes waiting.
-    fn has_advanced(&self, before: &Self) -> bool {
+    pub(super) fn has_advanced(&self, before: &Self) -> bool {
         self.delivered != before.delivered
             || self.position != before.position && self.evicted == before.evicted
     }

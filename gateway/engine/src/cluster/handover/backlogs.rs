@@ -7,7 +7,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::cluster::epoch::{BacklogScan, BacklogScanner, DeliverySchedule};
+use crate::cluster::epoch::{
+    BacklogScan, BacklogScanner, DeliverySchedule, LogBacklogs, LogScanner,
+};
 
 /// How long the receivers of a handoff get to gossip the backlogs that they have inherited.
 pub(crate) const HANDOFF_OVERLAP: Duration = Duration::from_secs(3);
@@ -25,10 +27,18 @@ pub(super) struct BacklogReporter {
     pub(super) schedule: watch::Sender<DeliverySchedule>,
     pub(super) reported: watch::Sender<BacklogScan>,
     pub(super) scanner: BacklogScanner,
+    pub(super) log_scanner: LogScanner,
 }
 
 impl BacklogReporter {
     pub(super) async fn scan(&mut self) -> BacklogScan {
+        self.is_handing_off.mark_unchanged();
+        let mut scan = self.scan_metrics().await;
+        scan.logs = self.scan_logs(scan.open_epoch).await;
+        scan
+    }
+
+    async fn scan_metrics(&mut self) -> BacklogScan {
         let open_epoch = *self.open_epoch.borrow_and_update();
         let wal = self.wal.clone();
         let mut scanner = std::mem::take(&mut self.scanner);
@@ -43,13 +53,32 @@ impl BacklogReporter {
         scan
     }
 
+    async fn scan_logs(&mut self, open_epoch: Option<u64>) -> LogBacklogs {
+        let queues = self.log_scanner.list(&self.wal, open_epoch);
+        let logs = if queues.is_empty() {
+            self.log_scanner.scan(&self.wal, queues)
+        } else {
+            let wal = self.wal.clone();
+            let mut scanner = std::mem::take(&mut self.log_scanner);
+            let task = tokio::task::spawn_blocking(move || (scanner.scan(&wal, queues), scanner));
+            let Ok((logs, scanner)) = task.await else {
+                return self.reported.borrow().logs.clone();
+            };
+            self.log_scanner = scanner;
+            logs
+        };
+        self.schedule
+            .send_modify(|schedule| schedule.local_log_heads = logs.by_tenant());
+        logs
+    }
+
     pub(super) async fn run(mut self) {
         let mut delayed = VecDeque::new();
         let mut interval = INTERVAL_MIN;
+        let mut scan = self.scan().await;
         loop {
+            let open_epoch = scan.open_epoch;
             // Without an overlap, a third node could see handed-off data on neither side.
-            self.is_handing_off.mark_unchanged();
-            let scan = self.scan().await;
             let delay = if *self.is_handing_off.borrow() {
                 HANDOFF_OVERLAP
             } else {
@@ -66,13 +95,22 @@ impl BacklogReporter {
             }
 
             let has_backlog = !delayed.is_empty() || !self.reported.borrow().queues.is_empty();
-            tokio::select! {
+            let may_have_metrics = tokio::select! {
                 biased;
-                Ok(()) = self.open_epoch.changed() => {}
-                Ok(()) = self.is_handing_off.changed() => {}
-                () = sleep(interval), if has_backlog => {}
-                else => return,
-            }
+                Ok(()) = self.open_epoch.changed() => true,
+                Ok(()) = self.is_handing_off.changed() => true,
+                () = sleep(interval) => has_backlog,
+            };
+            // Metrics become a backlog only through these events, and logs also through their age.
+            scan = if may_have_metrics {
+                self.scan().await
+            } else {
+                BacklogScan {
+                    open_epoch,
+                    queues: Vec::new(),
+                    logs: self.scan_logs(open_epoch).await,
+                }
+            };
         }
     }
 }

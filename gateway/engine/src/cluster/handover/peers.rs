@@ -1,6 +1,8 @@
 //! Remembers the last report of each member, so that a crash and a stop are awaited alike.
 
-use std::collections::{BTreeMap, HashSet};
+mod logs;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ring::View;
 
@@ -105,11 +107,7 @@ impl PeerReports {
     /// Forgets the restored members that have left while this node was down. Another restored member
     /// that is running would see or await them.
     fn forget_departed(&mut self, view: &View) {
-        let mut witnesses = self
-            .restored
-            .iter()
-            .filter_map(|name| self.members.get(name)?.running_report());
-        let Some(awaited) = witnesses.next().map(|report| report.awaited.clone()) else {
+        let Some(awaited) = self.witnesses().next().map(|report| report.awaited.clone()) else {
             return;
         };
 
@@ -119,6 +117,12 @@ impl PeerReports {
                 || awaited.len() == AWAITED_MAX
                 || awaited.contains_key(&OrderStamp::writer_id(name))
         });
+    }
+
+    /// The reports of the restored members that are running.
+    fn witnesses(&self) -> impl Iterator<Item = &HandoverReport> {
+        let restored = self.restored.iter();
+        restored.filter_map(|name| self.members.get(name)?.running_report())
     }
 
     pub(super) fn running(&self) -> Vec<HandoverReport> {
@@ -179,8 +183,7 @@ impl PeerReports {
             };
             let awaited = report.awaited.iter();
             for (writer, epoch) in awaited.filter(|(writer, _)| !seen.contains(writer)) {
-                let mut names = report.awaited_names.iter();
-                let name = names.find(|name| OrderStamp::writer_id(name) == *writer);
+                let name = report.awaited_name(*writer);
                 let members = heads.entry(QueueHead::open_epoch(*epoch)).or_default();
                 members.push(name.unwrap_or(witness).clone());
             }
@@ -190,9 +193,8 @@ impl PeerReports {
 
     /// The absent members that this node waits for.
     pub(super) fn absent_names(&self) -> impl Iterator<Item = &String> {
-        self.awaited()
-            .filter(|(_, known)| known.absence.is_some() && !known.heads().is_empty())
-            .map(|(name, _)| name)
+        let names = self.with_backlog().into_iter();
+        names.filter(|name| self.members[*name].absence.is_some())
     }
 
     /// The value of [`HandoverReport::awaited`].
@@ -204,7 +206,15 @@ impl PeerReports {
                 known.heads().iter().min()?.epoch,
             ))
         });
-        epochs.take(AWAITED_MAX).collect()
+        let mut epochs: BTreeMap<_, _> = epochs.take(AWAITED_MAX).collect();
+        for (name, known) in self.with_awaited_logs() {
+            if known.absence.is_some() && epochs.len() < AWAITED_MAX {
+                epochs
+                    .entry(OrderStamp::writer_id(name))
+                    .or_insert(u64::MAX);
+            }
+        }
+        epochs
     }
 
     /// Records that other members own the keys of the absent ones in this epoch.
@@ -230,12 +240,17 @@ impl PeerReports {
         epochs.into_iter().rev().take(AWAITED_MAX).collect()
     }
 
-    /// The members that may have undelivered samples.
+    /// The members that may have undelivered samples or logs.
     pub(super) fn names_with_backlog(&self) -> Vec<String> {
+        self.with_backlog().into_iter().cloned().collect()
+    }
+
+    fn with_backlog(&self) -> BTreeSet<&String> {
         let members = self
             .awaited()
             .filter(|(_, known)| !known.heads().is_empty());
-        members.map(|(name, _)| name.clone()).collect()
+        let members = members.chain(self.with_awaited_logs());
+        members.map(|(name, _)| name).collect()
     }
 
     fn awaited(&self) -> impl Iterator<Item = (&String, &KnownMember)> {

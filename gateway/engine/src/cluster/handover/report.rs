@@ -2,10 +2,19 @@
 
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
-use crate::cluster::{QueueHead, Quorum, clock_order::ClockReport, roster::QuorumReport};
+use crate::cluster::{
+    LogHead, OrderStamp, QueueHead, Quorum, clock_order::ClockReport, epoch::LogBacklogs,
+    roster::QuorumReport,
+};
 
 /// This keeps a report within the 4 KiB that members accept.
 const AWAITED_NAMES_BYTES_MAX: usize = 200;
+
+/// Members ignore a longer report.
+const REPORT_BYTES_MAX: usize = 4096;
+
+/// The length of a log head in a report. Either its epoch or its time of acceptance is 0.
+const LOG_HEAD_BYTES_MAX: usize = " logs=ffffffff,fffffffffff,0,ffffffff,ffffffff".len();
 
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
 /// hexadecimal, with `-` for an absent value.
@@ -20,7 +29,11 @@ pub(super) struct HandoverReport {
     /// The lowest epoch that a handover in progress may start; otherwise the current one.
     pub(super) next_epoch: u64,
     pub(super) heads: Vec<QueueHead>,
-    /// The lowest epoch of each absent member that it awaits, by writer ID.
+    pub(super) log_heads: Vec<LogHead>,
+    /// The oldest line in the backlogs of the absent members that it awaits, in Unix seconds.
+    pub(super) absent_logs: Option<u32>,
+    /// The lowest epoch of each absent member that it awaits, by writer ID. It is `u64::MAX` if only
+    /// the member's logs are awaited.
     pub(super) awaited: BTreeMap<u32, u64>,
     /// The names of some of those members, for nodes that have never seen them.
     pub(super) awaited_names: Vec<String>,
@@ -51,6 +64,18 @@ impl HandoverReport {
         self.awaited_names = fitting.cloned().collect();
     }
 
+    pub(super) fn awaited_name(&self, writer: u32) -> Option<&String> {
+        let mut names = self.awaited_names.iter();
+        names.find(|name| OrderStamp::writer_id(name) == writer)
+    }
+
+    /// Describes the backlogs of logs in the space that the rest of the report leaves.
+    pub(super) fn set_log_heads(&mut self, backlogs: &LogBacklogs) {
+        self.log_heads.clear();
+        let free_bytes = REPORT_BYTES_MAX.saturating_sub(self.to_string().len());
+        self.log_heads = backlogs.summarize(free_bytes / LOG_HEAD_BYTES_MAX);
+    }
+
     fn read_word(&mut self, word: &str) -> Option<()> {
         let parse_number = |text| u64::from_str_radix(text, 16).ok();
         let parse_entry =
@@ -61,6 +86,8 @@ impl HandoverReport {
             Some(("epoch", value)) => self.epoch = parse_number(value)?,
             Some(("next", value)) => self.next_epoch = parse_number(value)?,
             Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
+            Some(("logs", value)) => self.log_heads.push(LogHead::parse(value)?),
+            Some(("await_logs", value)) => self.absent_logs = parse_number(value)?.try_into().ok(),
             Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
             Some(("absent", name)) => self.awaited_names.push(name.to_owned()),
             Some(("caught_up", value)) => self.is_caught_up = value == "1",
@@ -101,6 +128,12 @@ impl fmt::Display for HandoverReport {
         )?;
         for head in &self.heads {
             write!(formatter, " head={head}")?;
+        }
+        for head in &self.log_heads {
+            write!(formatter, " logs={head}")?;
+        }
+        if let Some(oldest_line) = self.absent_logs {
+            write!(formatter, " await_logs={oldest_line:x}")?;
         }
         for (writer, epoch) in &self.awaited {
             write!(formatter, " await={writer:x},{epoch:x}")?;
@@ -193,6 +226,7 @@ mod tests {
         let scan = BacklogScan {
             open_epoch: None,
             queues: queues.collect(),
+            logs: LogBacklogs::default(),
         };
         let mut report = HandoverReport {
             ring: Some(u64::MAX),
@@ -200,6 +234,8 @@ mod tests {
             epoch: EPOCH,
             next_epoch: EPOCH + 1,
             heads: scan.summarize(),
+            log_heads: Vec::new(),
+            absent_logs: None,
             awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
             awaited_names: Vec::new(),
             is_caught_up: true,
@@ -220,13 +256,44 @@ mod tests {
         let text = report.to_string();
         assert!(text.len() < 4000, "{}", text.len());
         assert_eq!(text.parse(), Ok(report.clone()));
-        for (scopes, _, head) in scan.queues {
+        for (scopes, _, head) in &scan.queues {
             assert!(
                 report
                     .heads
                     .iter()
                     .any(|bound| scopes.contains(bound.scope) && bound.epoch <= head.epoch)
             );
+        }
+
+        let logs = scan.queues.iter().zip(0..).map(|(queue, number)| {
+            let head = LogHead {
+                oldest_line: u32::MAX - 5000 + number,
+                accepted: EPOCH,
+                epoch: if number < 2500 { 0 } else { EPOCH },
+                scope: queue.0.tenant,
+                block_scope: u32::MAX,
+            };
+            (queue.0, QueueLocation::First, head)
+        });
+        let logs = LogBacklogs(logs.collect());
+        let without_metrics = HandoverReport {
+            epoch: EPOCH,
+            ..HandoverReport::default()
+        };
+        for (mut report, exact_min) in [(report, 0), (without_metrics, 70)] {
+            report.absent_logs = Some(u32::MAX);
+            report.set_log_heads(&logs);
+            let text = report.to_string();
+            assert!(text.len() <= REPORT_BYTES_MAX, "{}", text.len());
+            assert_eq!(text.parse(), Ok(report.clone()));
+            for (index, (scopes, _, head)) in logs.0.iter().enumerate() {
+                assert!(index >= exact_min || report.log_heads.contains(head));
+                assert!(report.log_heads.iter().any(|bound| {
+                    scopes.contains(bound.scope)
+                        && bound.epoch == head.epoch
+                        && bound.oldest_line <= head.oldest_line
+                }));
+            }
         }
     }
 }

@@ -13,7 +13,7 @@ const EPOCH_FILE: &str = "cluster-epoch.json";
 #[serde(default)]
 pub(in crate::cluster) struct SavedEpoch {
     pub(super) epoch: u64,
-    /// The other members that may have undelivered samples.
+    /// The other members that may have undelivered samples or logs.
     pub(super) members: Vec<String>,
     /// `None` on an empty disk, and in the files of older versions.
     pub(super) roster: Option<SavedRoster>,

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use chitchat::transport::ChannelTransport;
 
 use super::*;
-use crate::cluster::{JoinListing, roster::SavedRoster};
+use crate::cluster::{JoinListing, QueueScopes, roster::SavedRoster};
 
 fn new_roster(cluster: &Cluster) -> Arc<Mutex<Roster>> {
     let view = cluster.views().borrow().clone();
@@ -109,6 +109,10 @@ struct HandoverFixture {
 impl HandoverFixture {
     /// Returns once both use the ring `ab`.
     async fn start() -> Self {
+        Self::restart(SavedEpoch::default()).await
+    }
+
+    async fn restart(saved: SavedEpoch) -> Self {
         let transport = ChannelTransport::default();
         let (cluster, peer) = tokio::join!(
             join_cluster("a", 1, &transport),
@@ -136,7 +140,7 @@ impl HandoverFixture {
             zone_moves: zone_moves.subscribe(),
         };
         let (stalls, _) = StallDetector::with_gate();
-        tokio::spawn(handovers.restore(SavedEpoch::default(), stalls).await);
+        tokio::spawn(handovers.restore(saved, stalls).await);
         sleep(AGREEMENT_TIMEOUT).await;
         assert_eq!(schedule.borrow().ring, Some(snapshot("ab").fingerprint()));
         Self {
@@ -148,6 +152,15 @@ impl HandoverFixture {
             zone_moves,
             _directory: directory,
         }
+    }
+
+    /// The oldest line and the member of each backlog that logs of this scope wait for.
+    fn awaited_logs(&self, scope: u32) -> Vec<(u32, String)> {
+        let schedule = self.schedule.borrow();
+        let heads = schedule.peer_log_heads.in_scope(scope).iter();
+        heads
+            .map(|(head, member)| (head.oldest_line, member.to_string()))
+            .collect()
     }
 
     fn owned_since(&self) -> u64 {
@@ -314,4 +327,61 @@ async fn member_keeps_its_vote_while_a_peer_reaches_it() {
 
     report_members(&["a", "b"]).await;
     assert_eq!(node.roster.lock().to_saved().voters, ["b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_of_the_open_epoch_are_awaited_from_the_start_of_a_handover() {
+    let node = HandoverFixture::start().await;
+    let epoch = node.schedule.borrow().epoch;
+    let words = format!("epoch={epoch:x} next={epoch:x} logs=1,0,0,7,0 logs=2,0,{epoch:x},7,0");
+    publish_report(&node.peer, "ab", &words).await;
+    assert_eq!(node.awaited_logs(7), [(1, "b".to_owned())]);
+
+    node.owners.send_replace(snapshot("abc"));
+    sleep(LEASE_INTERVAL).await;
+    assert_eq!(node.awaited_logs(7).len(), 2);
+    assert_eq!(node.awaited_logs(8), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_of_a_crashed_member_do_not_extend_the_wait_for_its_metrics() {
+    let node = HandoverFixture::start().await;
+    let words = "epoch=1 next=1 head=1,1,0,0,0,0,0 caught_up=1 logs=2,0,fffffffffff,7,0";
+    publish_report(&node.peer, "ab", words).await;
+    assert_eq!(node.awaited_logs(7), []);
+    node.peer.stop().await;
+
+    let (mut metrics, mut logs) = (0, 0);
+    for _ in 0..140 {
+        sleep(Duration::from_secs(1)).await;
+        metrics += u64::from(!node.schedule.borrow().peer_heads.is_empty());
+        logs += node.awaited_logs(7).len() as u64;
+    }
+    assert!((30..45).contains(&metrics), "{metrics}");
+    assert!(logs.abs_diff(120) <= 1, "{logs}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_node_awaits_the_unknown_logs_of_an_absent_member_until_the_timeout() {
+    let saved = SavedEpoch {
+        members: vec!["c".to_owned()],
+        ..SavedEpoch::default()
+    };
+    let node = HandoverFixture::restart(saved).await;
+    sleep(OrderTimeout::DEFAULT.long - 2 * AGREEMENT_TIMEOUT).await;
+    assert_eq!(node.awaited_logs(QueueScopes::ALL), [(0, "c".to_owned())]);
+    sleep(2 * AGREEMENT_TIMEOUT).await;
+    assert_eq!(node.awaited_logs(QueueScopes::ALL), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_learns_from_a_peer_whether_an_absent_member_has_left_logs() {
+    let node = HandoverFixture::start().await;
+    let writer = OrderStamp::writer_id("c");
+    let words = format!("epoch=1 next=1 await={writer:x},1 absent=c");
+    publish_report(&node.peer, "ab", &words).await;
+    assert_eq!(node.awaited_logs(QueueScopes::ALL), []);
+
+    publish_report(&node.peer, "ab", &format!("{words} await_logs=9")).await;
+    assert_eq!(node.awaited_logs(QueueScopes::ALL), [(9, "c".to_owned())]);
 }

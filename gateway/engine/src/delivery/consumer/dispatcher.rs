@@ -135,6 +135,8 @@ impl<'a> RequestDispatcher<'a> {
             };
             let may_start = is_sending && wake_at.is_none() && self.has_room();
             let capacity = (may_start && !is_idle).then(|| self.capacity());
+            let is_delay_requested = state.has_requested_delay();
+            let has_failed = state.saved_requests() > 0;
 
             tokio::select! {
                 biased;
@@ -164,6 +166,7 @@ impl<'a> RequestDispatcher<'a> {
                     Ok((request, progress, permit)) => self.start(request, progress, permit, state),
                     Err(end) => self.end = Some(end),
                 },
+                () = consumer.until_retry_is_overdue(is_delay_requested), if has_failed => state.cancel_delays(),
                 () = sleep_until_some(wake_at), if is_sending => {}
             }
         }

@@ -93,7 +93,8 @@ impl QueueConsumer {
 
     /// The items of this node's main queue whose series have moved here recently.
     fn moved_items(&self, request: &MergedRequest) -> Vec<(Range<u64>, u64)> {
-        if self.order.is_none() || self.slot.location != QueueLocation::First {
+        let is_ordered = self.order.is_some() && request.payload_format.is_ordered();
+        if !is_ordered || self.slot.location != QueueLocation::First {
             return Vec::new();
         }
         let spans = request

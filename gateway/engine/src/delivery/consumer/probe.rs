@@ -234,8 +234,7 @@ impl QueueConsumer {
             {
                 continue;
             }
-            let order = self.order.as_ref();
-            if order.is_some_and(|order| order.must_wait(&first.record)) {
+            if self.lacks_turn(&first) {
                 return None;
             }
 
@@ -251,6 +250,12 @@ impl QueueConsumer {
             prober.candidates = scanned.await.ok()?;
         }
         Some(())
+    }
+
+    /// Whether a record has to wait for older data in another queue.
+    fn lacks_turn(&self, entry: &wal::Entry) -> bool {
+        let order = self.order.as_ref();
+        order.is_some_and(|order| order.must_wait(&entry.record))
     }
 
     /// The failed request that starts with this record, or else the record as a request of its own.
@@ -291,7 +296,11 @@ impl QueueConsumer {
         let _permit = sender.permits.acquire(candidate.request_bytes).await;
 
         let mut peeker = QueuePeeker::new(&self.queue, start);
-        let first = peeker.next().await?;
+        // Another node may have reported a backlog since the candidate was found.
+        let first = peeker
+            .next()
+            .await
+            .filter(|first| !self.lacks_turn(first))?;
         let (request, mut saved) = self.peek_request(&first, state).await?;
         let (_, span) = request
             .positions()

@@ -40,7 +40,7 @@ pub(crate) struct RequestFailures {
     accepted: u64,
     /// When the retry is due, and when the delay ends that the backend requested.
     pub(super) retry_at: Option<Instant>,
-    not_before: Option<Instant>,
+    pub(super) not_before: Option<Instant>,
     cause: Option<RetryCause>,
     /// The number of the first request that started after the last failure, until one has succeeded.
     later_from: Option<u64>,

@@ -217,6 +217,12 @@ impl RetryState {
             .count()
     }
 
+    /// Whether the backend has requested the delay of a retry.
+    pub(super) fn has_requested_delay(&self) -> bool {
+        let mut saved = self.saved.values();
+        saved.any(|progress| progress.failures.not_before.is_some())
+    }
+
     pub(super) fn forget(&mut self, first: wal::Position) {
         self.saved.remove(&first);
     }

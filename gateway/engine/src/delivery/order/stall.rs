@@ -8,15 +8,32 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use transport::backoff::Backoff;
 
-use crate::cluster::QueueHead;
+use crate::cluster::{LogHead, QueueHead};
 
 /// The longest wait, in timeouts. Rare attempts seldom hit the moment at which an outage ends.
 const BACKOFF_FACTOR_MAX: u32 = 16;
 
+/// The head of a backlog that precedes a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Blocker {
+    Queue(QueueHead),
+    Logs { head: LogHead, may_wait: bool },
+}
+
+impl Blocker {
+    /// Whether the backlog may itself be waiting for another.
+    fn may_wait(&self) -> bool {
+        match self {
+            Self::Queue(head) => head.may_wait,
+            Self::Logs { may_wait, .. } => *may_wait,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct StallTracker {
     /// Since when each head has blocked the queue.
-    blockers: BTreeMap<QueueHead, Instant>,
+    blockers: BTreeMap<Blocker, Instant>,
     changed_at: Option<Instant>,
     /// When a backlog last advanced after all had stood still. An outage may have ended then, and
     /// the other backlogs have their backoffs to finish.
@@ -24,7 +41,7 @@ pub(super) struct StallTracker {
     /// Whether the queue is sending although it has blockers.
     is_overtaking: bool,
     /// The heads that a completed request has passed.
-    overtaken: Vec<QueueHead>,
+    overtaken: Vec<Blocker>,
     failed_attempts: u32,
     /// When the last attempt failed, and the wait before the next.
     backoff: Option<(Instant, Duration)>,
@@ -32,7 +49,7 @@ pub(super) struct StallTracker {
 
 impl StallTracker {
     /// Records the heads that precede the next record, and returns whether any is still awaited.
-    pub(super) fn update(&mut self, mut heads: Vec<QueueHead>, timeout: Duration) -> bool {
+    pub(super) fn update(&mut self, mut heads: Vec<Blocker>, timeout: Duration) -> bool {
         heads.retain(|head| !self.overtaken.contains(head));
         heads.sort();
         heads.dedup();
@@ -55,15 +72,21 @@ impl StallTracker {
         !self.blockers.is_empty()
     }
 
-    pub(super) fn may_pass(&self, head: &QueueHead) -> bool {
+    pub(super) fn may_pass(&self, head: &Blocker) -> bool {
         self.overtaken.contains(head) || self.is_overtaking && self.blockers.contains_key(head)
+    }
+
+    /// Whether a completed request has passed one of these backlogs of logs.
+    pub(super) fn has_overtaken(&self, heads: &[LogHead]) -> bool {
+        let is_listed = |blocker: &Blocker| matches!(blocker, Blocker::Logs { head, .. } if heads.contains(head));
+        self.overtaken.iter().any(is_listed)
     }
 
     /// Returns whether all blockers have stalled. One that may itself be waiting gets the time to
     /// give up first.
     pub(super) fn try_overtake(&mut self, queue: &str, timeout: Duration) -> bool {
-        let has_stalled = |(head, since): (&QueueHead, &Instant)| match self.changed_at {
-            Some(changed_at) if head.may_wait => {
+        let has_stalled = |(head, since): (&Blocker, &Instant)| match self.changed_at {
+            Some(changed_at) if head.may_wait() => {
                 changed_at.elapsed() >= timeout.saturating_add(timeout / 2)
             }
             _ => since.elapsed() >= timeout,
@@ -114,7 +137,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn backlog_is_awaited_again_when_another_resumes_after_an_outage() {
         let timeout = Duration::from_secs(120);
-        let [first, second] = [1, 2].map(QueueHead::open_epoch);
+        let [first, second] = [1, 2].map(|epoch| Blocker::Queue(QueueHead::open_epoch(epoch)));
         let mut tracker = StallTracker::default();
         tracker.update(vec![first, second], timeout);
         advance(timeout).await;

@@ -60,8 +60,8 @@ pub struct SendingQueue {
     /// the backlog is less than 30 minutes old. `in_order` always sends the oldest data first.
     #[attr(default = "auto")]
     pub catch_up: CatchUpOrder,
-    /// Whether the backend accepts samples that are older than the newest of their series. Series that
-    /// move between cluster nodes are then sent at once, without waiting for their previous node.
+    /// Whether the backend accepts samples and log lines that are older than the newest of their series
+    /// or stream. They are then sent at once, without waiting for the backlog of another cluster node.
     #[attr(default = false)]
     pub accepts_out_of_order: bool,
     /// Whether a request waits a few seconds for space in a full queue before it is refused.
