@@ -23,7 +23,6 @@ mod module;
 mod node;
 mod plan;
 mod port;
-mod port_directory;
 mod processor;
 mod registry;
 mod scope;

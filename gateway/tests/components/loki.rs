@@ -14,6 +14,7 @@ mod kafka;
 mod kafka_log;
 mod kubernetes;
 mod process;
+mod process_reload;
 mod pushed;
 mod rules;
 mod syslog;

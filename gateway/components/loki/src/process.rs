@@ -2,7 +2,7 @@
 //!
 //! Some stages join several lines into one. Lines that these stages may need are queued in the WAL
 //! and acknowledged immediately, so an incomplete block delays only its own stream. All other lines
-//! are forwarded directly.
+//! are forwarded directly. After a reload, queued lines finish through the previous stages.
 //!
 //! ```alloy
 //! loki.process "shop" {
@@ -35,6 +35,7 @@ mod filter;
 mod formats;
 mod geoip;
 mod jmespath;
+mod joiner;
 mod json;
 mod json_fields;
 mod labels;
@@ -51,6 +52,7 @@ mod pattern;
 mod pending_blocks;
 mod progress;
 mod regex;
+mod revision;
 mod rewrite;
 mod sets;
 mod stage;
@@ -69,8 +71,7 @@ use engine::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
         Signal, StagedWrites, Tenant, WorkingMemory,
     },
-    graph::{self, ComponentContext, ComponentError},
-    ingest::InputBacklog,
+    graph::{self, ComponentContext, ComponentError, Fanout},
 };
 use limit::BlockingLimit;
 use line::PipelineLine;
@@ -80,6 +81,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LogsReceiver, ReceiverExports, fanout};
 use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
+use revision::LineQueues;
 use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
 use worker::TenantWorker;
 
@@ -233,6 +235,12 @@ impl StageBlock {
             Self::Truncate(stage) => Box::new(stage.build(builder)),
             Self::WindowsEvent(stage) => Box::new(stage.clone()),
         };
+        let stage: Box<dyn PipelineStage> = match self {
+            Self::Limit(_) | Self::Sampling(_) | Self::Timestamp(_) => {
+                Box::new(joiner::SkippedInDryRun(stage))
+            }
+            _ => stage,
+        };
         let stage = missing_source::with_source_check(self, stage, builder);
         builder
             .declared_fields
@@ -292,20 +300,40 @@ impl StagePipeline {
     }
 }
 
+/// The stages and outputs of one instance. Queued lines keep using them after a reload.
+struct ConfiguredStages {
+    pipeline: StagePipeline,
+    /// Rate limits that apply backpressure.
+    blocking_limits: Vec<Arc<BlockingLimit>>,
+    fanout: Fanout,
+    /// Forwards to `fanout`.
+    outputs: TenantAssigner,
+}
+
+impl ConfiguredStages {
+    /// Waits until all rate limits allow more lines.
+    ///
+    /// # Errors
+    /// Fails if a wait would exceed `wait_max`.
+    async fn wait_for_limits(&self, wait_max: Duration) -> Result<(), Refusal> {
+        for gate in &self.blocking_limits {
+            gate.open(wait_max).await?;
+        }
+        Ok(())
+    }
+}
+
 /// The `loki.process` component.
 pub struct Component {
     ctx: ComponentContext,
-    pipeline: StagePipeline,
+    stages: Arc<ConfiguredStages>,
     joining: JoinScope,
     /// Queued lines that may be joined with later ones.
-    backlog: InputBacklog,
+    queues: Arc<LineQueues>,
     rounds: ActiveRounds,
-    /// Rate limits that apply backpressure.
-    blocking_limits: Vec<Arc<BlockingLimit>>,
     custom: Arc<CustomMetrics>,
     /// Names of the metrics that the stages generate.
     metrics: BTreeSet<String>,
-    outputs: TenantAssigner,
 }
 
 impl graph::Component for Component {
@@ -322,19 +350,20 @@ impl graph::Component for Component {
             pipeline.0.push(Box::new(marker));
         }
 
+        let fanout = fanout(&arguments.forward_to).for_component(&ctx);
+        let outputs = TenantAssigner::new(&ctx, Arc::new(fanout.clone()));
         Ok(Self {
-            pipeline,
+            stages: Arc::new(ConfiguredStages {
+                pipeline,
+                blocking_limits: builder.blocking_limits,
+                fanout,
+                outputs: outputs.with_constants(tenants),
+            }),
             joining: JoinScope::from_stages(&arguments.stages, &mut true),
-            backlog: InputBacklog::new(ctx.clone()),
+            queues: LineQueues::for_component(&ctx),
             rounds: ActiveRounds::new(ctx.services().memory()),
-            blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,
-            outputs: TenantAssigner::new(
-                &ctx,
-                Arc::new(fanout(&arguments.forward_to).for_component(&ctx)),
-            )
-            .with_constants(tenants),
             ctx,
         })
     }
@@ -352,7 +381,10 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
         let work = |key, queue, stop| TenantWorker::new(self.clone(), key, queue).run(stop);
-        self.backlog.run(stop, work).await
+        tokio::select! {
+            result = self.queues.backlog.run(stop, work) => result,
+            never = self.queues.prune_periodically() => match never {},
+        }
     }
 }
 
@@ -360,7 +392,7 @@ impl Component {
     /// Whether a batch must be queued, because its lines may be joined with queued or future lines.
     fn waits(&self, batch: &Batch, loki: &LokiPayload) -> bool {
         // Corten's own logs are never queued: they may report a WAL failure.
-        if self.joining == JoinScope::Nothing || batch.context.own || loki.entries() == 0 {
+        if batch.context.own || loki.entries() == 0 {
             return false;
         }
         let has_part = || {
@@ -368,22 +400,14 @@ impl Component {
             let mut entries = streams.flat_map(|stream| &stream.entries);
             entries.any(|entry| containers::is_part(&entry.line))
         };
-        self.joining == JoinScope::Everything
-            || has_part()
-            || self
-                .backlog
-                .has_pending(Signal::Logs, &batch.context.tenant)
-    }
-
-    /// Waits until all rate limits allow more lines.
-    ///
-    /// # Errors
-    /// Fails if a wait would exceed `wait_max`.
-    async fn wait_for_limits(&self, wait_max: Duration) -> Result<(), Refusal> {
-        for gate in &self.blocking_limits {
-            gate.open(wait_max).await?;
+        let backlog = &self.queues.backlog;
+        let has_pending = || backlog.has_pending(Signal::Logs, &batch.context.tenant);
+        match self.joining {
+            // The lines may continue a record that began before a reload.
+            JoinScope::Nothing => self.queues.is_in_use() && has_pending(),
+            JoinScope::Parts => has_part() || has_pending(),
+            JoinScope::Everything => true,
         }
-        Ok(())
     }
 
     /// Runs a batch through the pipeline in chunks, and charges the result of each. Stages can copy
@@ -404,7 +428,7 @@ impl Component {
 
         let mut changed = Vec::new();
         let mut run_chunk = |chunk: Vec<PipelineLine>| {
-            let lines = self.pipeline.run(chunk, &mut pass);
+            let lines = self.stages.pipeline.run(chunk, &mut pass);
             let entries: usize = lines.iter().map(|line| line.entry.memory_size()).sum();
             changed.extend(lines.into_iter().map(|line| (line.labels, line.entry)));
             pass.memory.release(std::mem::take(&mut pass.added_bytes));
@@ -440,7 +464,9 @@ impl Component {
     async fn enqueue(&self, batch: &Batch, loki: &LokiPayload) -> Result<StagedWrites, Refusal> {
         let mut memory = self.ctx.working_memory(batch);
         let mut records = Vec::new();
-        for (body, lines) in stored::write_chunks(loki) {
+        let pinned = batch.context.pinned.as_deref();
+        let (revision, write) = self.queues.begin_write(&self.stages, pinned);
+        for (body, lines) in stored::write_chunks(loki, revision.id) {
             // The WAL copies the records, and the worker reads them back.
             memory.reserve(3 * body.len())?;
             records.push((body, lines));
@@ -450,12 +476,14 @@ impl Component {
         memory.attach_all(&mut context)?;
         for (body, lines) in records {
             staged.merge(
-                self.backlog
+                self.queues
+                    .backlog
                     .stage_as(Signal::Logs, &context, body, lines)
                     .await?,
             );
         }
         staged.reservations.extend(context.reservation);
+        staged.under_way.push(write);
         Ok(staged)
     }
 
@@ -481,7 +509,7 @@ impl Consumer for Component {
             } else {
                 limit::WAIT_MAX
             };
-            self.wait_for_limits(wait_max).await?;
+            self.stages.wait_for_limits(wait_max).await?;
             let mut memory = self.ctx.working_memory(&batch);
             let (changed, effects) = self.process(loki, &batch.context.tenant, &mut memory)?;
             memory.attach_all(&mut batch.context)?;
@@ -489,7 +517,10 @@ impl Consumer for Component {
                 0 => StagedWrites::nothing(),
                 _ => {
                     let payload = Payload::Loki(changed);
-                    self.outputs.consume(Batch { payload, ..batch }).await?
+                    self.stages
+                        .outputs
+                        .consume(Batch { payload, ..batch })
+                        .await?
                 }
             };
             staged.effects.merge(effects);

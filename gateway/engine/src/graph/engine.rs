@@ -281,8 +281,9 @@ impl Engine {
             .map(|(id, node, turn)| async move {
                 turn.wait().await;
                 // Data that was queued for it before a reload may be flushed only now.
-                let held_until = Instant::now() + REMOVED_FLUSH_TIMEOUT;
-                while node.is_held() && Instant::now() < held_until {
+                let drain_timeout = self.limit_drain_timeout(drain_max);
+                let hold_max = drain_timeout.saturating_add(REMOVED_FLUSH_TIMEOUT);
+                while node.is_held() && started_at.elapsed() < hold_max {
                     sleep(DRAIN_INTERVAL).await;
                 }
                 if removed.contains(&id) {

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, debug_span};
 
 use super::dedup;
@@ -110,6 +111,8 @@ pub struct Intake {
     /// Whether each large body has a buffer of its own.
     has_own_buffers: bool,
     backpressure: Backpressure,
+    /// Ends the wait for space in a full queue.
+    stop: Option<CancellationToken>,
     /// When missed data was last logged.
     last_missed_log: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
@@ -125,6 +128,7 @@ impl Intake {
             counts_in_ledger: true,
             has_own_buffers: false,
             backpressure: Backpressure::Retry,
+            stop: None,
             last_missed_log: Arc::default(),
         }
     }
@@ -169,6 +173,13 @@ impl Intake {
             backpressure,
             ..self
         }
+    }
+
+    /// Refuses a batch that waits for space in a full queue as soon as `stop` is cancelled.
+    #[must_use]
+    pub fn waiting_until(self, stop: CancellationToken) -> Self {
+        let stop = Some(stop);
+        Self { stop, ..self }
     }
 
     /// The ID of the component.
@@ -482,6 +493,14 @@ impl Intake {
                                 > 1 =>
                 {
                     skipped.push(queue);
+                }
+                Err(full @ wal::CommitError::QueueFull { .. })
+                    if self
+                        .stop
+                        .as_ref()
+                        .is_some_and(CancellationToken::is_cancelled) =>
+                {
+                    return Err(commit_refusal(full));
                 }
                 // With `block_on_overflow`, the client waits for space.
                 Err(wal::CommitError::QueueFull { .. })

@@ -26,6 +26,8 @@ pub(super) struct PipelineLine {
     pub(super) has_constant_tenant: bool,
     /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
+    /// A hash of the labels with which a queued line entered the pipeline.
+    pub(super) input_stream: u64,
     /// Sequence numbers of the lines that were joined into this one.
     joined: Vec<usize>,
 }
@@ -33,7 +35,8 @@ pub(super) struct PipelineLine {
 /// Everything about a line except its text. It can outlive a batch.
 #[derive(Clone, Debug)]
 pub(super) struct LineHeader {
-    labels: Arc<Labels>,
+    pub(super) labels: Arc<Labels>,
+    pub(super) input_stream: u64,
     timestamp_nanoseconds: i64,
     metadata: Vec<(String, String)>,
     extracted: ExtractedValues,
@@ -87,6 +90,7 @@ impl PipelineLine {
                 },
                 has_constant_tenant: false,
                 origin,
+                input_stream: 0,
                 joined: Vec::new(),
             })
     }
@@ -105,6 +109,7 @@ impl PipelineLine {
     /// Copies everything except the text.
     pub(super) fn head(&self) -> LineHeader {
         LineHeader {
+            input_stream: self.input_stream,
             labels: self.labels.clone(),
             timestamp_nanoseconds: self.entry.timestamp_nanoseconds,
             metadata: self.entry.metadata.clone(),
@@ -203,6 +208,7 @@ impl LineHeader {
             extracted: self.extracted.clone(),
             has_constant_tenant: self.has_constant_tenant,
             origin: joined.first().copied().unwrap_or_default(),
+            input_stream: self.input_stream,
             joined,
         }
     }

@@ -2,7 +2,7 @@
 //! container runtime split. A block delays only its own stream, and only until its timeout.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     ops::Range,
     rc::Rc,
     sync::Arc,
@@ -33,6 +33,7 @@ struct StageBlocks {
     soonest: Option<Instant>,
 }
 
+#[derive(Clone)]
 struct PendingBlock {
     /// Labels, timestamp and extracted values of the joined line.
     head: LineHeader,
@@ -45,6 +46,10 @@ struct PendingBlock {
     origins: Vec<usize>,
     /// When the block is flushed unless another line arrives.
     due: Instant,
+    /// Whether it holds the parts of one line, instead of whole lines.
+    is_partial_line: bool,
+    /// Whether the record began before the dry run. Always false outside of one.
+    is_continued: bool,
 }
 
 /// Tracks which input lines are held in blocks.
@@ -66,6 +71,13 @@ struct HeldLines {
     /// The first line number of this round, and which of the round's lines are held.
     first: usize,
     round: Vec<bool>,
+    /// In a dry run, the lines that continue a record of an earlier round.
+    continuations: Option<HashSet<usize>>,
+    /// The input streams of this round's dry run. Their blocks are flushed unless they are in
+    /// `still_open`, because the lines that end them go to another revision.
+    tested_streams: HashSet<u64>,
+    /// Stage numbers and labels.
+    still_open: HashSet<(usize, Arc<Labels>)>,
 }
 
 impl PendingBlocks {
@@ -102,6 +114,8 @@ impl PendingBlocks {
     /// Ends a round. Returns the lines of earlier rounds that are no longer held.
     pub(super) fn end_round(&mut self) -> BTreeSet<usize> {
         self.tracked.charge.set(self.tracked.bytes);
+        self.tracked.tested_streams.clear();
+        self.tracked.still_open.clear();
         std::mem::take(&mut self.tracked.released)
     }
 
@@ -110,9 +124,76 @@ impl PendingBlocks {
         self.stages.values().filter_map(|stage| stage.soonest).min()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.all().next().is_none()
+    }
+
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.tracked.continuations.is_some()
+    }
+
+    /// The input streams that have a block.
+    pub(super) fn input_streams(&self) -> HashSet<u64> {
+        let blocks = self.all();
+        blocks.map(|(_, block)| block.head.input_stream).collect()
+    }
+
+    /// Copies the blocks of some input streams, for a dry run of the lines from number `first` on.
+    /// The copies never expire.
+    pub(super) fn copy_for_dry_run(&self, streams: &HashSet<u64>, first: usize) -> Self {
+        let mut copy = Self::streaming(usize::MAX, StateCharge::default());
+        copy.tracked.bytes = self.tracked.bytes;
+        copy.tracked.first = first;
+        copy.tracked.continuations = Some(HashSet::new());
+        for (number, block) in self.all() {
+            if streams.contains(&block.head.input_stream) {
+                let block = PendingBlock {
+                    is_continued: true,
+                    ..block.clone()
+                };
+                let stage = copy.stages.entry(number).or_default();
+                stage.blocks.insert(block.head.labels.clone(), block);
+            }
+        }
+        copy
+    }
+
+    /// Returns the lines that continued a record in the dry run. The next round must process them,
+    /// and flushes the records that the other lines ended.
+    pub(super) fn apply_dry_run(
+        &mut self,
+        mut copy: Self,
+        streams: HashSet<u64>,
+    ) -> HashSet<usize> {
+        let mut continuations = copy.tracked.continuations.take().unwrap_or_default();
+        let continued = copy.all().filter(|(_, block)| block.is_continued);
+        let open: HashSet<u64> = continued
+            .map(|(_, block)| block.head.input_stream)
+            .collect();
+
+        for (number, block) in copy.all() {
+            // Whether a partial line continues the record is known only once the line is complete.
+            let may_continue = block.is_partial_line && open.contains(&block.head.input_stream);
+            if block.is_continued || may_continue {
+                continuations.extend(&block.origins);
+                let labels = block.head.labels.clone();
+                self.tracked.still_open.insert((number, labels));
+            }
+        }
+        self.tracked.tested_streams = streams;
+        continuations
+    }
+
+    /// Each block with the number of its stage.
+    fn all(&self) -> impl Iterator<Item = (usize, &PendingBlock)> {
+        let stages = self.stages.iter();
+        stages.flat_map(|(number, stage)| stage.blocks.values().map(move |block| (*number, block)))
+    }
+
     /// Returns the blocks of one stage.
     pub(super) fn for_stage(&mut self, stage: usize, sets: Rc<LabelSets>) -> StageBlocksView<'_> {
         StageBlocksView {
+            number: stage,
             stage: self.stages.entry(stage).or_default(),
             tracked: &mut self.tracked,
             sets,
@@ -148,6 +229,7 @@ impl HeldLines {
 
 /// A running stage's view of its blocks.
 pub(super) struct StageBlocksView<'u> {
+    number: usize,
     stage: &'u mut StageBlocks,
     tracked: &'u mut HeldLines,
     sets: Rc<LabelSets>,
@@ -174,6 +256,7 @@ impl StageBlocksView<'_> {
                 self.tracked.bytes = self.tracked.bytes.saturating_sub(block.head_bytes);
                 block.head = head;
                 block.head_bytes = head_bytes;
+                block.is_continued &= block.lines > 0;
             }
             None => {
                 let block = PendingBlock {
@@ -184,6 +267,8 @@ impl StageBlocksView<'_> {
                     lines: 0,
                     origins: Vec::new(),
                     due: Instant::now(),
+                    is_partial_line: false,
+                    is_continued: false,
                 };
                 self.stage.blocks.insert(line.labels.clone(), block);
             }
@@ -206,7 +291,14 @@ impl StageBlocksView<'_> {
         block.text.push_str(text);
         block.lines += 1;
         block.input_bytes += text.len();
+        block.is_partial_line = between.is_empty();
         self.tracked.bytes += text.len();
+        if let Some(continuations) = &mut self.tracked.continuations {
+            block.is_continued |= line.origin < self.tracked.first;
+            if block.is_continued {
+                continuations.extend(line.origins());
+            }
+        }
         if self.tracked.is_streaming {
             block.due = self.tracked.arrived.unwrap_or_else(Instant::now) + wait;
             let soonest = self.stage.soonest.get_or_insert(block.due);
@@ -248,7 +340,7 @@ impl StageBlocksView<'_> {
 
     /// Flushes all blocks, oldest first.
     pub(super) fn end_all(&mut self) -> Vec<PipelineLine> {
-        self.end_those(|_| true)
+        self.end_those(|_, _| true)
     }
 
     /// Flushes the blocks whose deadline has passed, and those that do not fit in memory.
@@ -256,7 +348,8 @@ impl StageBlocksView<'_> {
         if !self.tracked.is_streaming {
             return self.end_all();
         }
-        let mut lines = self.end_expired();
+        let mut lines = self.end_tested();
+        lines.extend(self.end_expired());
         if !self.tracked.try_charge() {
             lines.extend(self.end_largest());
             lines.sort_by_key(|line| line.origin);
@@ -283,20 +376,33 @@ impl StageBlocksView<'_> {
         lines
     }
 
+    /// Flushes the blocks that ended in the dry run.
+    fn end_tested(&mut self) -> Vec<PipelineLine> {
+        if self.tracked.tested_streams.is_empty() {
+            return Vec::new();
+        }
+        let number = self.number;
+        self.end_those(|block, tracked| {
+            let key = (number, block.head.labels.clone());
+            tracked.tested_streams.contains(&block.head.input_stream)
+                && !tracked.still_open.contains(&key)
+        })
+    }
+
     fn end_expired(&mut self) -> Vec<PipelineLine> {
         let soonest = self.stage.soonest;
         let known = self.tracked.known;
         let Some(known) = known.filter(|known| soonest.is_some_and(|at| at <= *known)) else {
             return Vec::new();
         };
-        let lines = self.end_those(|block| block.due <= known);
+        let lines = self.end_those(|block, _| block.due <= known);
         self.stage.soonest = self.stage.blocks.values().map(|block| block.due).min();
         lines
     }
 
-    fn end_those(&mut self, ends: impl Fn(&PendingBlock) -> bool) -> Vec<PipelineLine> {
+    fn end_those(&mut self, ends: impl Fn(&PendingBlock, &HeldLines) -> bool) -> Vec<PipelineLine> {
         let blocks = self.stage.blocks.iter();
-        let ended = blocks.filter(|(_, block)| ends(block));
+        let ended = blocks.filter(|(_, block)| ends(block, self.tracked));
         let ended: Vec<_> = ended.map(|(labels, _)| labels.clone()).collect();
         let mut lines: Vec<PipelineLine> =
             ended.iter().filter_map(|labels| self.end(labels)).collect();

@@ -137,6 +137,11 @@ impl<'u> PipelinePass<'u> {
         self.pending_blocks.for_stage(stage, self.sets.clone())
     }
 
+    /// Whether the output is discarded, and the same lines are processed again.
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.pending_blocks.is_dry_run()
+    }
+
     /// Records dropped lines.
     pub(super) fn dropped(&mut self, reason: Option<&DropReason>, lines: usize) {
         if lines > 0 {

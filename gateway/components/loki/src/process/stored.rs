@@ -21,6 +21,9 @@ pub(super) struct StoredLines {
     /// Set only in a record without lines.
     #[prost(message, optional, tag = "3")]
     pub(super) marker: Option<ProgressMarker>,
+    /// The ID of the revision under which the lines were queued.
+    #[prost(fixed64, tag = "4")]
+    pub(super) revision: u64,
 }
 
 /// The effect of one round on the queued records.
@@ -79,19 +82,25 @@ impl StoredPair {
 /// Encodes a marker as a record body.
 pub(super) fn write_marker(marker: ProgressMarker) -> Bytes {
     let record = StoredLines {
-        streams: Vec::new(),
         marker: Some(marker),
+        ..StoredLines::default()
     };
     record.encode_to_vec().into()
 }
 
 /// Encodes lines as records that are small enough to process at once. Yields each body with its
 /// number of lines.
-pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u64)> {
+pub(super) fn write_chunks(
+    loki: &LokiPayload,
+    revision: u64,
+) -> impl Iterator<Item = (Bytes, u64)> {
     let mut rest = loki.streams();
     let mut first = 0_usize;
     std::iter::from_fn(move || {
-        let mut record = StoredLines::default();
+        let mut record = StoredLines {
+            revision,
+            ..StoredLines::default()
+        };
         let mut bytes = 0;
         let mut lines = 0;
         while bytes < CHUNK_BYTES
@@ -178,7 +187,7 @@ mod tests {
             entries: vec![entry.clone(), entry],
         };
         let loki = LokiPayload::new(vec![stream]);
-        let (body, _) = write_chunks(&loki).next().unwrap();
+        let (body, _) = write_chunks(&loki, 7).next().unwrap();
         let reserved_field = [2 << 3, 7];
 
         for body in [body.to_vec(), [&body[..], &reserved_field[..]].concat()] {

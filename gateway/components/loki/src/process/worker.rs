@@ -9,12 +9,17 @@
 //! crash therefore loses no part of a stack trace, and an incomplete one delays only its own
 //! stream. [`QueueProgress`] keeps a crash from repeating lines or joining them differently.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload, Payload,
-        QueueKey, Refusal, RefusalKind, RequestMetadata, Signal,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
+        LokiPayload, Payload, QueueKey, Refusal, RefusalKind, RequestMetadata, Signal,
     },
     delivery::{body_of, record_of},
     graph::ComponentError,
@@ -27,12 +32,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Component,
+    joiner::{LineJoiner, RoundInput},
+    limit,
     line::PipelineLine,
     line_overhead,
-    pending_blocks::PendingBlocks,
     progress::{QueueProgress, identify_record},
-    run_pipeline,
-    stage::{PipelinePass, StageMemory},
+    revision::Revision,
     stored::{self, RecordProgress, StoredLines},
 };
 
@@ -49,7 +54,7 @@ pub(super) struct TenantWorker {
     intake: Intake,
     key: QueueKey,
     queue: wal::Queue,
-    pending_blocks: PendingBlocks,
+    joiner: LineJoiner,
     /// The metadata that all held lines share, for blocks that are flushed by their timeout.
     held_metadata: RequestMetadata,
     /// Sequence number of the next line.
@@ -68,11 +73,14 @@ struct DecodedRecord {
     id: u64,
     /// The ID of the marker, if the record is one.
     marker: Option<u64>,
+    revision: u64,
     loki: LokiPayload,
 }
 
-/// Consecutive records with the same context.
+/// Consecutive records with the same context and revision.
 struct RecordBatch {
+    /// `None` if there are no records.
+    revision: Option<Arc<Revision>>,
     context: BatchContext,
     /// The position, ID and lines of each record.
     records: Vec<(wal::Position, u64, LokiPayload)>,
@@ -80,10 +88,10 @@ struct RecordBatch {
     arrived: Instant,
 }
 
-/// The result of a round.
-#[derive(Default)]
+/// The result of a round for one revision.
 struct BatchOutput {
-    loki: Option<LokiPayload>,
+    revision: Arc<Revision>,
+    loki: LokiPayload,
     /// The progress marker, if the round needs one.
     appends: Vec<(wal::Queue, wal::Record)>,
     effects: CommitEffects,
@@ -93,12 +101,13 @@ struct BatchOutput {
 
 impl TenantWorker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
+        // Lines from before a restart get their revision now, because a reload may precede their turn.
+        if queue.pending_records() > 0 && !component.queues.is_in_use() {
+            component.queues.begin_write(&component.stages, None);
+        }
         Self {
             intake: Intake::behind_backlog(&component.ctx),
-            pending_blocks: PendingBlocks::streaming(
-                pending_bytes_max(&component),
-                component.ctx.state_charge(&key.tenant),
-            ),
+            joiner: LineJoiner::new(component.clone(), key.tenant.clone()),
             component,
             key,
             queue,
@@ -116,6 +125,7 @@ impl TenantWorker {
     /// # Errors
     /// Fails if the WAL is unreadable or has records from a newer version.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.intake = self.intake.waiting_until(stop.clone());
         let key = self.key.clone();
         let queue = self.queue.clone();
         let services = self.component.ctx.services().clone();
@@ -139,6 +149,7 @@ impl TenantWorker {
             let mut rounds = self.rounds(entries);
             if is_idle {
                 rounds.push(RecordBatch {
+                    revision: None,
                     context: self.context(),
                     records: Vec::new(),
                     arrived: Instant::now(),
@@ -154,15 +165,17 @@ impl TenantWorker {
                     round.arrived
                 };
                 let context = round.context.clone();
-                self.held_metadata = if self.pending_blocks.soonest().is_none() {
+                self.held_metadata = if self.joiner.soonest().is_none() {
                     context.metadata.clone()
                 } else {
                     self.held_metadata.in_common(&context.metadata)
                 };
 
-                let outcome = self.process(round, known);
-                if !self.forward(context, outcome, &stop).await {
-                    return Ok(());
+                let outputs = self.process(round, known);
+                for output in outputs {
+                    if !self.forward(context.clone(), output, &stop).await {
+                        return Ok(());
+                    }
                 }
             }
             for position in self.progress.take_obsolete_markers() {
@@ -196,7 +209,7 @@ impl TenantWorker {
             let entry = match reader.try_next()? {
                 Some(entry) => entry,
                 None if !entries.is_empty() => break,
-                None => match self.pending_blocks.soonest() {
+                None => match self.joiner.soonest() {
                     None => reader.next().await?,
                     Some(due) => {
                         let until = due.max(Instant::now() + READ_GRACE);
@@ -218,6 +231,7 @@ impl TenantWorker {
             let lines = StoredLines::read(&body)?;
             let id = identify_record(entry.position, &body);
             let marker = lines.marker.as_ref().map(|marker| marker.id);
+            let revision = lines.revision;
             let loki = lines.loki();
             bytes += body.len();
             for stream in loki.streams() {
@@ -228,6 +242,7 @@ impl TenantWorker {
                 context,
                 id,
                 marker,
+                revision,
                 loki,
             });
         }
@@ -244,6 +259,7 @@ impl TenantWorker {
             context,
             id,
             marker,
+            revision,
             loki,
         } in entries
         {
@@ -257,16 +273,23 @@ impl TenantWorker {
             let age = entry.record.accepted_at.elapsed().unwrap_or_default();
             let arrived = Instant::now().checked_sub(age);
             let arrived = arrived.map_or(self.started, |at| at.max(self.started));
+            let Component { queues, stages, .. } = &*self.component;
+            let revision = queues.find_revision(revision, entry.position, stages);
             let record = (entry.position, id, loki);
             match rounds.last_mut() {
                 Some(round)
                     if (&round.context.metadata, round.context.merging)
-                        == (&context.metadata, context.merging) =>
+                        == (&context.metadata, context.merging)
+                        && round
+                            .revision
+                            .as_ref()
+                            .is_some_and(|own| own.id == revision.id) =>
                 {
                     round.records.push(record);
                     round.arrived = arrived;
                 }
                 _ => rounds.push(RecordBatch {
+                    revision: Some(revision),
                     context,
                     records: vec![record],
                     arrived,
@@ -277,7 +300,7 @@ impl TenantWorker {
     }
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
-    fn process(&mut self, round: RecordBatch, known: Instant) -> BatchOutput {
+    fn process(&mut self, round: RecordBatch, known: Instant) -> Vec<BatchOutput> {
         let sets = Rc::default();
         let mut lines = Vec::new();
         let mut records = Vec::new();
@@ -292,56 +315,85 @@ impl TenantWorker {
                     .is_none_or(|held| held.binary_search(&index).is_ok())
             };
             for stream in loki.streams() {
-                lines.extend(PipelineLine::from_stream(stream, &sets, self.next).filter(is_unsent));
+                let mut hasher = DefaultHasher::new();
+                stream.labels.hash(&mut hasher);
+                let input_stream = hasher.finish();
+                for mut line in
+                    PipelineLine::from_stream(stream, &sets, self.next).filter(is_unsent)
+                {
+                    line.input_stream = input_stream;
+                    lines.push(line);
+                }
                 self.next += stream.entries.len();
             }
             records.push((first..self.next, position, record_id));
         }
-        let times = [round.arrived, known];
-        self.pending_blocks.begin(round_start..self.next, times);
-        let memory = StageMemory::Remaining(scratch_bytes_max(&self.component));
-        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets, memory);
-        let loki = run_pipeline(&self.component.pipeline, lines, &mut pass);
-        let mut outcome = BatchOutput {
-            effects: self.component.effects(&self.key.tenant, pass),
-            loki: Some(loki).filter(|loki| loki.entries() > 0),
-            ..BatchOutput::default()
-        };
-        for (lines, position, record_id) in records {
-            let held = lines.clone().filter(|line| self.pending_blocks.has(*line));
-            let held = held.map(|line| (line - lines.start) as u32).collect();
-            let progress = RecordProgress { record_id, held };
-            self.progress
-                .add_record(lines.start, lines.len(), position, progress);
-        }
+        let outputs = self.joiner.run(RoundInput {
+            revision: round.revision,
+            lines,
+            numbers: round_start..self.next,
+            sets,
+            arrived: round.arrived,
+            known,
+        });
 
-        let (marker, finished) = self.progress.end_round(&self.pending_blocks.end_round());
-        if !marker.records.is_empty() {
-            let record = record_of(&round.context, stored::write_marker(marker), 0);
-            outcome.appends.push((self.queue.unlimited(), record));
+        // Each output is committed with its own marker, so a crash between two repeats neither.
+        let mut batches = Vec::new();
+        let mut held_before: Vec<bool> = Vec::new();
+        for mut output in outputs {
+            for (lines, position, record_id) in records.drain(..) {
+                let held = lines.clone().filter(|line| output.held[line - round_start]);
+                let held = held.map(|line| (line - lines.start) as u32).collect();
+                let progress = RecordProgress { record_id, held };
+                self.progress
+                    .add_record(lines.start, lines.len(), position, progress);
+            }
+            let changes = (round_start..).zip(held_before.iter().zip(&output.held));
+            let released = changes.filter(|(_, (was_held, is_held))| was_held != is_held);
+            output.released.extend(released.map(|(line, _)| line));
+            held_before = output.held;
+
+            let (marker, done) = self.progress.end_round(&output.released);
+            let mut appends = Vec::new();
+            if !marker.records.is_empty() {
+                let record = record_of(&round.context, stored::write_marker(marker), 0);
+                appends.push((self.queue.unlimited(), record));
+            }
+            batches.push(BatchOutput {
+                revision: output.revision,
+                loki: output.loki,
+                appends,
+                effects: output.effects,
+                done,
+            });
         }
-        outcome.done = finished;
-        outcome
+        batches
     }
 
     /// Forwards the output, retrying until it is durable, and then acknowledges the input records.
     /// Returns false if cancelled first.
     async fn forward(
         &mut self,
-        context: BatchContext,
+        mut context: BatchContext,
         outcome: BatchOutput,
         stop: &CancellationToken,
     ) -> bool {
         let BatchOutput {
+            revision,
             loki,
             appends,
             effects,
             done,
         } = outcome;
         let no_lines = || Payload::Loki(LokiPayload::new(Vec::new()));
-        let mut parts = vec![loki.map_or_else(no_lines, Payload::Loki)];
+        let mut parts = vec![Payload::Loki(loki)];
+        context.pinned = Some(revision.pinned.clone());
         let mut with_progress = CommitEffectsConsumer {
-            consumer: self.component.outputs.clone(),
+            consumer: RevisionOutputs {
+                revision,
+                component: self.component.clone(),
+                stop: stop.clone(),
+            },
             appends,
             effects,
         };
@@ -402,13 +454,7 @@ impl TenantWorker {
                 context: context.clone(),
                 payload: payload.clone(),
             };
-            let submitted = async {
-                self.component
-                    .wait_for_limits(super::limit::WAIT_MAX)
-                    .await?;
-                self.intake.submit(consumer, batch).await
-            };
-            let Err(refusal) = submitted.await else {
+            let Err(refusal) = self.intake.submit(consumer, batch).await else {
                 return Ok(());
             };
             let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
@@ -433,19 +479,45 @@ impl TenantWorker {
     }
 }
 
+/// The outputs of a revision, behind its rate limits.
+struct RevisionOutputs {
+    revision: Arc<Revision>,
+    component: Arc<Component>,
+    /// Ends the waits for rate limits, which would otherwise delay a reload.
+    stop: CancellationToken,
+}
+
+impl Consumer for RevisionOutputs {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let stages = &self.revision.stages;
+            let staging = async {
+                stages.wait_for_limits(limit::WAIT_MAX).await?;
+                stages.outputs.consume(batch).await
+            };
+            let Some(staged) = self.stop.run_until_cancelled(staging).await else {
+                return Err(Refusal::unavailable(
+                    "stopping",
+                    "the component is stopping",
+                ));
+            };
+
+            let mut staged = staged?;
+            // A full queue that a reload has disconnected must not block the lines for the current
+            // outputs. The data only moves within the WAL.
+            if self.revision.has_detached_output(&self.component.stages) {
+                for (queue, _) in &mut staged.appends {
+                    *queue = queue.unlimited();
+                }
+            }
+            Ok(staged)
+        })
+    }
+}
+
 /// Completes at shutdown, once file sources have read the rest of their records.
 async fn input_ended(services: &Services) {
     services.shutdown().draining().await;
     support::files::sources_stopped(services).await;
     services.shutdown().flush_due().await;
-}
-
-/// The limit for a worker's pending blocks.
-fn pending_bytes_max(component: &Component) -> usize {
-    component.ctx.services().memory().plan().pending_blocks as usize
-}
-
-/// The limit for the values that a worker's stages parse.
-fn scratch_bytes_max(component: &Component) -> usize {
-    component.ctx.services().memory().plan().parsed_values as usize
 }

@@ -186,9 +186,9 @@ async fn wait_until_drained(
     if slot.lock().as_ref().is_some_and(GraphNode::takes_data) {
         pause().await;
     }
-    let held_until = Instant::now() + STAY_MAX;
+    // There is no time limit, because a closed input would block the queue that holds it.
     let is_held = || slot.lock().as_ref().is_some_and(GraphNode::is_held);
-    while is_held() && !skip_wait.is_cancelled() && Instant::now() < held_until {
+    while is_held() && !skip_wait.is_cancelled() {
         pause().await;
     }
     if let Some(node) = &*slot.lock() {

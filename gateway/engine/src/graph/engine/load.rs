@@ -11,7 +11,6 @@ use crate::graph::{
     Health, HealthReport, TestRole,
     builder::{FetchedById, GraphBuilder, PendingFetch, PreparedNode, Ready, RuntimeEnvironment},
     node::GraphNode,
-    port_directory::list_port,
 };
 use crate::net::listener::ReservedSockets;
 
@@ -184,7 +183,6 @@ impl Engine {
                 && let Some(runtime) = &node.work
             {
                 runtime.instance.install();
-                list_port(&self.services, &runtime.port);
             }
         }
 
