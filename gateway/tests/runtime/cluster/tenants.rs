@@ -3,7 +3,7 @@
 use axum::http::Method;
 use loadtest::ports;
 use serde_json::{Value, json};
-use test_support::{http_request, until};
+use test_support::{TIMEOUT, http_request, until};
 
 use crate::cluster::nodes::{TestCluster, until_active};
 
@@ -87,4 +87,47 @@ async fn stream_limit_covers_all_nodes_and_usage_survives_a_decommission() {
     nodes[1].process.kill().await.unwrap();
     let usage: Value = serde_json::from_str(&nodes[0].get("/api/v0/tenants").await).unwrap();
     assert_eq!(usage["tenants"]["a"]["logs"]["items"], accepted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_count_once_after_a_restart() {
+    let ports = ports::free(2).unwrap();
+    let cluster = TestCluster::new(2, CONFIGURATION);
+    let launch = |index: usize| {
+        let port = ("PORT".to_owned(), ports[index].port().to_string().into());
+        cluster.launch_with(index, &format!("node-{index}"), &[], [port].into())
+    };
+    let push = async || {
+        let stream = |pod: u32| json!({"stream": {"pod": pod.to_string()}, "values": [["1", "x"]]});
+        let body = json!({"streams": (0..900).map(stream).collect::<Value>()}).to_string();
+        let headers = [("content-type", "application/json"), ("x-scope-orgid", "a")];
+        let address = ports[0].to_string();
+        let response = http_request(&address, Method::POST, "/loki/api/v1/push", &headers, body);
+        let (status, text) = response.await.unwrap();
+        assert_ne!(status, 400, "{text}");
+        status == 204
+    };
+    let name = "corten_tenant_active_series";
+
+    let mut nodes = [0, 1].map(launch);
+    for is_restart in [false, true] {
+        if is_restart {
+            nodes[1].process.terminate(TIMEOUT).await.unwrap();
+            until("the remaining node counts all streams", async || {
+                push().await && nodes[0].metric(name).await == 900.0
+            })
+            .await;
+            nodes[1] = launch(1);
+        }
+        for node in &mut nodes {
+            node.ready().await;
+        }
+        until_active(&nodes).await;
+        until("each stream counts on one node", async || {
+            let is_accepted = push().await;
+            let moved = nodes[1].metric(name).await;
+            is_accepted && moved > 0.0 && nodes[0].metric(name).await + moved == 900.0
+        })
+        .await;
+    }
 }
