@@ -78,6 +78,10 @@ pub struct App {
     stopping: CancellationToken,
     /// Serialises decommissions and the shutdown.
     components_stopped: tokio::sync::Mutex<bool>,
+    /// The namespace and name of the StatefulSet that this node's pod belongs to.
+    stateful_set: Option<(String, String)>,
+    /// Whether the pod only restarts. The `preStop` hook and the stop signal must agree on it.
+    is_restart: tokio::sync::OnceCell<bool>,
     inbox: HandoffInbox,
     _inbox_handler: HandlerGuard,
     loads: Arc<ConfigLoadMetrics>,
@@ -116,6 +120,8 @@ impl App {
             stopped,
             stopping: CancellationToken::new(),
             components_stopped: tokio::sync::Mutex::default(),
+            stateful_set: None,
+            is_restart: tokio::sync::OnceCell::new(),
             _inbox_handler: inbox.serve_peers(),
             inbox,
             loads,

@@ -369,6 +369,49 @@ fn handoff_uses_either_the_hook_or_the_flag() {
 }
 
 #[test]
+fn only_a_pod_with_its_wal_on_a_volume_claim_tells_a_restart_from_a_removal() {
+    if !has_helm() {
+        return;
+    }
+    let subdirectory = ["--storage.path=/var/lib/corten/a"];
+    for (values, expected) in [
+        (json!({}), true),
+        (json!({"config": "http { }"}), true),
+        (json!({"extraArgs": subdirectory}), true),
+        (json!({"extraArgs": ["--storage.path=/tmp/wal"]}), false),
+        (json!({"handoffTimeout": "0s"}), false),
+        (json!({"mode": "daemonset"}), false),
+    ] {
+        let release = HelmRelease::render(&values);
+        let variable = &release.variable("CORTEN_CLUSTER_STATEFULSET")["value"];
+        assert_eq!(variable == "telemetry/corten", expected, "{values}");
+        // A pinned older image would refuse a flag that it does not know.
+        let pod = release.pod().to_string();
+        assert!(!pod.contains("--cluster.statefulset") && !pod.contains("--unless-restarting"));
+    }
+}
+
+#[test]
+fn pod_may_read_its_statefulset_if_rbac_excludes_its_namespace() {
+    if !has_helm() {
+        return;
+    }
+    for (namespaces, expected) in [
+        (json!([]), Value::Null),
+        (json!(["shop", "telemetry"]), Value::Null),
+        (json!(["shop"]), json!(["corten-0", "corten-1", "corten-2"])),
+    ] {
+        let release = HelmRelease::render(&json!({"rbac": {"namespaces": namespaces}}));
+        let role = release.0.iter().find(|manifest| {
+            manifest["kind"] == "Role"
+                && manifest["metadata"]["name"] == "telemetry-corten-termination"
+        });
+        let rules = &role.unwrap_or(&Value::Null)["rules"];
+        assert_eq!(rules[1]["resourceNames"], expected, "{namespaces}");
+    }
+}
+
+#[test]
 fn http_block_is_not_added_where_it_would_break_the_configuration() {
     if !has_helm() {
         return;

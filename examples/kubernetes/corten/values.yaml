@@ -186,6 +186,7 @@ resources:
 drainTimeout: ""
 
 # How long a clustered pod then hands the remaining data to other pods. The rest stays on its volume.
+# A pod of the StatefulSet that only restarts keeps its logs, traces and profiles.
 # 0s or an empty value disables the hand-off.
 handoffTimeout: 4m
 

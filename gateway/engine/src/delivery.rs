@@ -51,8 +51,8 @@ pub use destination::{Destination, ExportRequest, SendFuture, admit};
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
-    HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, InboxError,
-    hand_off_to_peers,
+    APPLIED_RULES, HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget,
+    InboxError, OfferResponse, RELABELLED, hand_off_to_peers,
 };
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
@@ -68,5 +68,5 @@ pub use verdict::{DeliveryVerdict, ItemOutcomes, RejectedItems, Rejection, Retry
 
 pub use crate::{
     batch::{OnFull, exporter_type},
-    services::BackendAddress,
+    services::{AddressScope, BackendAddress, RecordRules, basic_user},
 };

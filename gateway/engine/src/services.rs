@@ -1,6 +1,7 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
+mod backend_address;
 mod configured;
 mod fan_out;
 mod outage_log;
@@ -26,14 +27,15 @@ pub use self::tolerance::{OutageTolerance, outage_tolerance, seconds_until_backp
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
+pub use backend_address::{
+    AddressDifference, AddressDigest, AddressScope, BackendAddress, RecordRules, basic_user,
+};
 pub use configured::ConfiguredComponents;
 pub use fan_out::{FanOutRegistry, SharedRequest};
 pub use outage_log::OutageLog;
 pub use problems::{NodeProblem, ProblemId, ProblemKind, ProblemProbe, ProblemSeverity};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
-pub use queue_registry::{
-    BackendAddress, DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry,
-};
+pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{RemoteComponent, RemoteEngine, RemoteGraph, RemoteGraphHandle, RemoteLoad};
 pub use shutdown::{DrainLimits, ShutdownState};

@@ -19,6 +19,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 #[serde(deny_unknown_fields)]
 pub(super) struct DecommissionQuery {
     timeout: Option<String>,
+    #[serde(default)]
+    unless_restarting: bool,
 }
 
 /// `POST /api/v0/cluster/decommission`
@@ -38,8 +40,17 @@ pub(super) async fn decommission(
         }
     };
     // In a task of its own, so that it finishes if the client disconnects.
-    match engine::task::spawn(async move { app.decommission(timeout).await }).await {
-        Ok(Ok(summary)) if summary.errors.is_empty() => Json(summary).into_response(),
+    let handoff = engine::task::spawn(async move {
+        if query.unless_restarting {
+            app.decommission_unless_restarting(timeout).await
+        } else {
+            app.decommission(timeout).await
+        }
+    });
+    match handoff.await {
+        Ok(Ok(summary)) if summary.errors.is_empty() || summary.is_restart => {
+            Json(summary).into_response()
+        }
         Ok(Ok(summary)) => (StatusCode::SERVICE_UNAVAILABLE, Json(summary)).into_response(),
         Ok(Err(error)) => (StatusCode::CONFLICT, format!("{error}\n")).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),

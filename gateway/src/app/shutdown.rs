@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use kubernetes::termination::confirm_restart;
 use tokio::time::Instant;
 
 use super::App;
@@ -29,6 +30,55 @@ impl App {
     /// Stores the data that other nodes hand off to this one.
     pub fn handoff_inbox(&self) -> &HandoffInbox {
         &self.inbox
+    }
+
+    /// Sets the namespace and name of the StatefulSet that tells a restart from a removal.
+    #[must_use]
+    pub fn in_stateful_set(mut self, stateful_set: Option<(String, String)>) -> Self {
+        self.stateful_set = stateful_set;
+        self
+    }
+
+    /// Whether this terminating node is certain to return with its disk.
+    async fn is_restart(&self) -> bool {
+        let (Some((namespace, name)), Some(pod)) =
+            (&self.stateful_set, self.services.cluster().member())
+        else {
+            return false;
+        };
+        let look_up = async || {
+            let result = confirm_restart(namespace, name, &pod).await;
+            match &result {
+                Ok(()) => tracing::info!(
+                    "the pod restarts; queued logs, traces and profiles stay on its volume"
+                ),
+                Err(reason) => tracing::info!("the pod may not return with its volume: {reason}"),
+            }
+            result.is_ok()
+        };
+        *self.is_restart.get_or_init(look_up).await
+    }
+
+    /// Like [`App::decommission`], but a pod that only restarts hands off just the data that other
+    /// members wait for.
+    ///
+    /// # Errors
+    /// As [`App::decommission`].
+    pub async fn decommission_unless_restarting(
+        &self,
+        timeout: Duration,
+    ) -> Result<HandoffSummary, DecommissionError> {
+        if !self.is_restart().await {
+            return self.decommission(timeout).await;
+        }
+        let mut has_stopped = self.components_stopped.lock().await;
+        self.stop_components(&mut has_stopped, None).await;
+        Ok(HandoffSummary {
+            is_restart: true,
+            ..self
+                .hand_off_to_staying(HandoffPurpose::Restart, timeout)
+                .await
+        })
     }
 
     /// Stops the components, and hands the data that remains after the drain to other members. It
@@ -65,18 +115,32 @@ impl App {
     /// shutdown of 30 seconds allows. `drain_timeout` is the one that the operator has set.
     pub async fn stop_and_hand_off(&self, drain_timeout: Option<Duration>) {
         let deadline = Instant::now() + HANDOFF_DEADLINE;
+        let purpose = if self.is_restart().await {
+            HandoffPurpose::Restart
+        } else {
+            HandoffPurpose::Shutdown
+        };
         let mut has_stopped = self.components_stopped.lock().await;
         let drain_max = drain_timeout.is_none().then_some(DRAIN_BEFORE_HANDOFF);
         self.stop_components(&mut has_stopped, drain_max).await;
 
         let timeout = deadline.saturating_duration_since(Instant::now());
+        self.hand_off_to_staying(purpose, timeout).await;
+    }
+
+    async fn hand_off_to_staying(
+        &self,
+        purpose: HandoffPurpose,
+        timeout: Duration,
+    ) -> HandoffSummary {
         if timeout.is_zero() || self.services.cluster().active_peers().is_empty() {
-            return;
+            return HandoffSummary::default();
         }
-        let summary = hand_off_to_peers(&self.services, HandoffPurpose::Shutdown, timeout).await;
+        let summary = hand_off_to_peers(&self.services, purpose, timeout).await;
         if summary != HandoffSummary::default() {
             log_handoff(&summary);
         }
+        summary
     }
 
     /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL. A

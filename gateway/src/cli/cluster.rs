@@ -138,11 +138,22 @@ pub struct ClusterOptions {
     /// --storage.drain-timeout=0s
     #[arg(
         long = "cluster.handoff-timeout",
- env = "CORTEN_CLUSTER_HANDOFF_TIMEOUT",
+        env = "CORTEN_CLUSTER_HANDOFF_TIMEOUT",
         value_name = "DURATION",
         value_parser = duration
     )]
     pub handoff_timeout: Option<Duration>,
+
+    /// The Kubernetes StatefulSet of this node, whose name must be that of its pod. If the API server
+    /// shows that the pod only restarts, a shutdown hands off no logs, traces or profiles. Default:
+    /// $CORTEN_CLUSTER_STATEFULSET
+    #[arg(
+        long = "cluster.statefulset",
+        env = "CORTEN_CLUSTER_STATEFULSET",
+        value_name = "NAMESPACE/NAME",
+        value_parser = stateful_set
+    )]
+    pub stateful_set: Option<(String, String)>,
 
     /// File with the cluster keys, one per line. The first key encrypts gossip, and all keys can
     /// decrypt it. The file is reloaded when it changes. Generate a key with `corten cluster key`
@@ -191,6 +202,25 @@ pub struct DecommissionOptions {
     /// Maximum duration of the handoff, which starts after the node has drained its queues
     #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = duration)]
     pub timeout: Duration,
+
+    /// For a preStop hook. If the node has --cluster.statefulset and its pod only restarts, leave its
+    /// logs, traces and profiles on its volume and exit 0. Default: $CORTEN_CLI_UNLESS_RESTARTING
+    #[arg(long, env = "CORTEN_CLI_UNLESS_RESTARTING")]
+    pub unless_restarting: bool,
+}
+
+/// Splits `NAMESPACE/NAME`.
+fn stateful_set(text: &str) -> Result<(String, String), String> {
+    let is_name = |name: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
+        !name.is_empty() && name.bytes().all(is_allowed)
+    };
+    match text.split_once('/') {
+        Some((namespace, name)) if is_name(namespace) && is_name(name) => {
+            Ok((namespace.to_owned(), name.to_owned()))
+        }
+        _ => Err("expected NAMESPACE/NAME, such as telemetry/corten".to_owned()),
+    }
 }
 
 fn zone(text: &str) -> Result<String, String> {

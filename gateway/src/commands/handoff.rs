@@ -16,18 +16,28 @@ use crate::{
     batch::Refusal,
     cli::{ConnectionOptions, DecommissionOptions},
     cluster::{HandoverTimes, PeerError},
-    delivery::{HandoffSource, HandoffSummary, HandoffTarget},
+    delivery::{HandoffSource, HandoffSummary, HandoffTarget, OfferResponse},
 };
 
 const ADOPT_PATH: &str = "/api/v0/wal/adopt";
 
 pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandError> {
     let milliseconds = options.timeout.as_millis();
-    let path = format!("/api/v0/cluster/decommission?timeout={milliseconds}ms");
+    let mut path = format!("/api/v0/cluster/decommission?timeout={milliseconds}ms");
+    // A node of an earlier release refuses an unknown parameter.
+    if options.unless_restarting {
+        path.push_str("&unless_restarting=true");
+    }
     let admin = AdminClient::new(&options.node)?.without_timeout();
     let (status, body) = block_on(admin.post_bytes(&path, Bytes::new()))?;
     let summary: HandoffSummary =
         serde_json::from_slice(&body).map_err(|_| admin.status_error(status, &body))?;
+    if summary.is_restart {
+        return write_out(&format!(
+            "items handed off: {}\nthe pod restarts; keep its storage directory, from which it delivers the rest\n",
+            summary.items
+        ));
+    }
     require_complete(&summary)?;
     write_out(&format!(
         "items handed off: {}\nno data remains; you can stop the node and delete its storage directory\n",
@@ -96,10 +106,14 @@ impl HandoffTarget for AdminClient {
         vec!["adopting node".to_owned()]
     }
 
-    fn send<'a>(&'a self, _: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>> {
+    fn send<'a>(
+        &'a self,
+        _: &'a str,
+        chunk: Bytes,
+    ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>> {
         Box::pin(async move {
             match self.post_bytes(ADOPT_PATH, chunk).await {
-                Ok((StatusCode::OK, _)) => Ok(()),
+                Ok((StatusCode::OK, _)) => Ok(None),
                 Ok((status, body)) => {
                     let message = self.status_error(status, &body);
                     Err(PeerError::Refused(Refusal::unavailable("handoff", message)))

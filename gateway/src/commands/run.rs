@@ -189,7 +189,8 @@ async fn serve_until_stopped(
     let format = options.config.format.converted();
     let storage = options.storage.clone();
     let read_sources = move || super::label_history::keep_labels(format, &storage, sources.read()?);
-    let app = App::new(services, stability, Box::new(read_sources));
+    let app = App::new(services, stability, Box::new(read_sources))
+        .in_stateful_set(options.cluster.stateful_set.clone());
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
     let stall = if app.services().cluster().is_clustered() {
         CLUSTER_DRAIN_STALL_TIMEOUT
@@ -256,7 +257,7 @@ async fn serve_until_stopped(
             None => app.stop_and_hand_off(options.drain_timeout).await,
             Some(Duration::ZERO) => {}
             Some(timeout) => {
-                if let Err(error) = app.decommission(timeout).await {
+                if let Err(error) = app.decommission_unless_restarting(timeout).await {
                     tracing::warn!("skipping the handoff (--cluster.handoff-timeout): {error}");
                 }
             }

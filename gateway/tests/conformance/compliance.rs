@@ -2,6 +2,7 @@
 //! so new components are covered automatically.
 
 mod account;
+mod addresses;
 mod built;
 mod example;
 mod generated;

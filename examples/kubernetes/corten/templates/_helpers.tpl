@@ -118,6 +118,17 @@ sigterm
 {{- end -}}
 
 {{/*
+Non-empty if a pod that only restarts can keep its backlog. The write-ahead log must be on the StatefulSet's volume.
+*/}}
+{{- define "corten.keepsBacklog" -}}
+{{- $onVolume := true -}}
+{{- range .Values.extraArgs -}}
+{{- if and (hasPrefix "--storage.path" .) (not (regexMatch "^--storage.path=/var/lib/corten(/|$)" .)) }}{{ $onVolume = false }}{{ end -}}
+{{- end -}}
+{{- if and $onVolume (eq .Values.mode "statefulset") (include "corten.handoff" .) }}true{{ end -}}
+{{- end -}}
+
+{{/*
 The grace period covers the drain (20 seconds by default), plus 15 seconds for the preStop delay, leaving the
 cluster and closing the write-ahead log. A hand-off adds its timeout and a margin.
 */}}

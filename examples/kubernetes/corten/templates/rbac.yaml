@@ -110,6 +110,40 @@ roleRef:
   name: {{ $name }}-leases
 {{ include "corten.subjects" . }}
 {{- end }}
+{{- if and (include "corten.keepsBacklog" .) .Values.rbac.namespaces (not (has .Release.Namespace .Values.rbac.namespaces)) }}
+---
+# A terminating pod reads itself and its StatefulSet, to tell a restart from a removal.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-termination
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "corten.labels" . | nindent 4 }}
+rules:
+  - apiGroups: ["apps"]
+    resources: ["statefulsets"]
+    resourceNames: [{{ include "corten.name" . | quote }}]
+    verbs: ["get"]
+  - apiGroups: [""]
+    resources: ["pods"]
+    resourceNames:
+      {{- range until (int (max 1 .Values.replicas (.Values.autoscaling.enabled | ternary .Values.autoscaling.maxReplicas 0))) }}
+      - {{ include "corten.name" $ }}-{{ . }}
+      {{- end }}
+    verbs: ["get"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-termination
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "corten.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}-termination
+{{ include "corten.subjects" . }}
+{{- end }}
 {{- range .Values.rbac.secretNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -146,6 +146,11 @@ spec:
             - name: CORTEN_CLUSTER_HANDOFF_TIMEOUT
               value: 0s
             {{- end }}
+            {{- if include "corten.keepsBacklog" . }}
+            {{- /* Here and in the hook, a pinned older image ignores the variable and hands off everything. */}}
+            - name: CORTEN_CLUSTER_STATEFULSET
+              value: {{ .Release.Namespace }}/{{ $name }}
+            {{- end }}
             - name: LISTEN_HOST
               value: {{ $host | quote }}
             {{- if include "corten.adminAuth" . }}
@@ -203,7 +208,8 @@ spec:
                   - sh
                   - -c
                   - >-
-                    sleep 5; exec corten cluster decommission --timeout={{ .Values.handoffTimeout }}
+                    sleep 5; export CORTEN_CLI_UNLESS_RESTARTING=true;
+                    exec corten cluster decommission --timeout={{ .Values.handoffTimeout }}
                     --server="http://admin:$CORTEN_ADMIN_TOKEN@{{ ternary "[::1]" "127.0.0.1" .Values.ipv6 }}:12345"
                 {{- else }}
                 command: ["sleep", "5"]

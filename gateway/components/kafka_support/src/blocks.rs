@@ -159,6 +159,14 @@ impl AuthenticationBlock {
         }
     }
 
+    /// The name with which the client logs in, if it has one.
+    pub fn username(&self) -> Option<&str> {
+        match &self.plaintext {
+            Some(plaintext) => Some(&plaintext.username),
+            None => self.sasl.as_ref()?.username.as_deref(),
+        }
+    }
+
     fn sasl(&self) -> Result<Option<SaslMechanism>, ComponentError> {
         if let Some(PlaintextBlock { username, password }) = &self.plaintext {
             return Ok(with_password("PLAIN", username, password.expose()).map(Some)?);

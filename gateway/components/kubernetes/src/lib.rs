@@ -21,6 +21,7 @@ mod selector;
 mod server;
 pub mod spec;
 mod store;
+pub mod termination;
 mod throttling;
 pub mod watch;
 

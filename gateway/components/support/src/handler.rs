@@ -10,6 +10,7 @@ use std::{
 
 use engine::{
     batch::{Refusal, RequestMetadata, Tenant},
+    delivery::BackendAddress,
     graph::ComponentError,
 };
 use futures::future::BoxFuture;
@@ -56,6 +57,9 @@ pub trait ClientAuth: Send + Sync + 'static {
         metadata: &RequestMetadata,
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError>;
+
+    /// Adds the tenant and the user that `apply` selects to an exporter's address.
+    fn add_to_address(&self, address: &mut BackendAddress);
 
     /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
     fn context_keys(&self) -> Vec<String> {

@@ -28,8 +28,8 @@ pub trait Destination: Send + Sync + 'static {
         None
     }
 
-    /// Where the data is stored. The default handoff moves queues only to a node with the same
-    /// address, and leaves them on this node if the address has no URL.
+    /// Where the data is stored. A node that may restart hands its queues only to a node with the same
+    /// address, and keeps them if the address has no URL.
     fn address(&self) -> BackendAddress {
         let signals = Signal::ALL.into_iter();
         BackendAddress::from_urls(signals.filter_map(|signal| self.url(signal).cloned()))

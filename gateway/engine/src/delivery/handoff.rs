@@ -5,12 +5,15 @@
 //! ```
 //!
 //! Each exporter queue of the source becomes an *inherited* queue on the receiver, with its own
-//! consumer. Records are neither decoded nor split by owner: [`order`](super::order) makes newer data wait for
+//! consumer. Records are not split by owner: [`order`](super::order) makes newer data wait for
 //! them, whichever node holds them.
 
 mod eligibility;
+mod identity;
 mod inbox;
 mod peers;
+mod placement;
+mod rules;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -18,5 +21,7 @@ mod wire;
 
 pub use inbox::{HandoffInbox, InboxError};
 pub use peers::hand_off_to_peers;
+pub use rules::{APPLIED_RULES, RELABELLED};
 pub use source::{HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget};
 pub(super) use wire::EndpointReference;
+pub use wire::OfferResponse;

@@ -216,6 +216,25 @@ pub(super) fn set_headers(record: &mut wal::Record, headers: &RequestMetadata) {
     record.attributes = attributes.encode_to_vec().into();
 }
 
+/// Removes a header from a record of this version.
+pub(super) fn remove_header(record: &mut wal::Record, name: &str) {
+    if let Ok(mut attributes) = attributes(record)
+        && attributes.metadata.iter().any(|header| header.name == name)
+    {
+        attributes.metadata.retain(|header| header.name != name);
+        record.attributes = attributes.encode_to_vec().into();
+    }
+}
+
+/// Replaces the body of a record with one that is not empty.
+pub(super) fn set_body(record: &mut wal::Record, frame: &OtlpFrame) {
+    let fields = RecordAttributes::new(frame, &RequestMetadata::default(), None);
+    // The last value of a field wins.
+    let attributes = [&record.attributes[..], &fields.encode_to_vec()[..]].concat();
+    record.attributes = attributes.into();
+    record.payload = frame.bytes.clone();
+}
+
 /// The barrier of a record, or 0 if it was never handed off.
 pub(super) fn barrier(record: &wal::Record) -> u64 {
     attributes(record).map_or(0, |attributes| attributes.barrier)

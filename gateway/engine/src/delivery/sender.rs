@@ -166,13 +166,16 @@ impl QueueSender {
     }
 
     fn register_address(&self) {
-        let name = self.name();
-        // The destinations of a load balancer come and go, and are named after their addresses.
+        let mut name = self.name();
+        let mut address = self.destination.address();
+        // The destinations of a load balancer come and go, and are named after their servers.
         if matches!(self.name, QueueName::Known(_)) && name != *self.ctx.id() {
-            return;
+            name = format!("{}#", self.ctx.id()).into();
+            address.urls.clear();
         }
-        let address = self.destination.address();
-        self.ctx.services().queues().set_address(name, address);
+        let is_ordered = !self.limits().accepts_out_of_order;
+        let registry = self.ctx.services().queues();
+        registry.set_address(name, address, is_ordered);
     }
 
     fn limits(&self) -> DestinationLimits {

@@ -7,10 +7,10 @@ use std::{
 };
 
 use futures::FutureExt;
-use http::Uri;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
+use super::BackendAddress;
 use crate::batch::{QueueKey, component_of};
 
 /// How often a waiting command asks the holder of a queue to release it.
@@ -28,8 +28,9 @@ pub struct QueueLockRegistry {
     /// The names of the client headers that each running destination forwards.
     headers: Mutex<HashMap<Arc<str>, Weak<[String]>>>,
     limits: Mutex<HashMap<Arc<str>, Weak<DestinationLimits>>>,
-    /// The address of each destination. It outlasts the sender, because the handoff runs after that.
-    addresses: Mutex<HashMap<Arc<str>, BackendAddress>>,
+    /// These outlast the senders, because the handoff runs after they have stopped. The destinations
+    /// of a load balancer come and go, so they share the entry `COMPONENT#`.
+    handoff_profiles: Mutex<HashMap<Arc<str>, HandoffProfile>>,
     /// The IDs of the components in the latest configuration.
     pub configured: tokio::sync::watch::Sender<Vec<Arc<str>>>,
 }
@@ -47,23 +48,11 @@ pub struct DestinationLimits {
     pub is_sequential: bool,
 }
 
-/// Where a destination stores data. Nodes compare a hash of it before a default handoff.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BackendAddress {
-    /// The servers. There are none for a local backend, such as a file.
-    pub urls: Vec<Uri>,
-    /// The accounts, tenants, topics, tables, indexes or key prefixes on those servers.
-    pub names: Vec<String>,
-}
-
-impl BackendAddress {
-    /// The address of a backend that its URLs alone identify.
-    pub fn from_urls(urls: impl IntoIterator<Item = Uri>) -> Self {
-        Self {
-            urls: urls.into_iter().collect(),
-            names: Vec::new(),
-        }
-    }
+/// What a handoff needs to know about a destination.
+#[derive(Debug)]
+struct HandoffProfile {
+    address: BackendAddress,
+    is_ordered: bool,
 }
 
 /// The right to read one queue.
@@ -126,17 +115,37 @@ impl QueueLockRegistry {
         new
     }
 
-    pub(crate) fn set_address(&self, destination: Arc<str>, address: BackendAddress) {
-        self.addresses.lock().insert(destination, address);
+    /// `is_ordered` is false if the backend accepts samples that another node has overtaken.
+    pub(crate) fn set_address(&self, name: Arc<str>, address: BackendAddress, is_ordered: bool) {
+        let profile = HandoffProfile {
+            address,
+            is_ordered,
+        };
+        self.handoff_profiles.lock().insert(name, profile);
     }
 
-    /// `None` for a sender with a local backend. The address is empty for queues that their name alone
-    /// identifies, such as those of a sampler or a load balancer.
-    pub(crate) fn address_of(&self, destination: &str) -> Option<BackendAddress> {
-        match self.addresses.lock().get(destination) {
-            Some(address) => (!address.urls.is_empty()).then(|| address.clone()),
-            None => Some(BackendAddress::default()),
-        }
+    fn read_profile<T>(&self, destination: &str, read: fn(&HandoffProfile) -> T) -> Option<T> {
+        let profiles = self.handoff_profiles.lock();
+        let shared = || profiles.get(format!("{}#", component_of(destination)).as_str());
+        profiles.get(destination).or_else(shared).map(read)
+    }
+
+    /// The address of a destination that has run in this process.
+    pub fn address_of(&self, destination: &str) -> Option<BackendAddress> {
+        self.read_profile(destination, |profile| profile.address.clone())
+    }
+
+    /// Whether other nodes have to wait for the older samples of a destination.
+    pub(crate) fn is_ordered(&self, destination: &str) -> bool {
+        let is_ordered = self.read_profile(destination, |profile| profile.is_ordered);
+        is_ordered.unwrap_or(true)
+    }
+
+    /// Whether a destination writes to this host, such as to a file.
+    pub(crate) fn is_local(&self, destination: &str) -> bool {
+        let profiles = self.handoff_profiles.lock();
+        let profile = profiles.get(destination);
+        profile.is_some_and(|profile| profile.address.urls.is_empty())
     }
 
     /// Registers a destination as running until the result is dropped. The result is notified when

@@ -9,7 +9,7 @@ use std::{borrow::Cow, collections::HashMap, ops::Range};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
 pub use self::urls::text;
-pub(crate) use self::urls::{regular_urls, stable_url};
+pub(crate) use self::urls::{regular_urls, stable_url, without_credentials};
 
 /// The placeholder, the same as for arguments of type secret.
 pub const HIDDEN: &str = "(secret)";

@@ -208,6 +208,8 @@ struct HeaderForwarder {
 }
 
 impl ClientAuth for HeaderForwarder {
+    fn add_to_address(&self, _: &mut corten::delivery::BackendAddress) {}
+
     fn apply(
         &self,
         metadata: &RequestMetadata,
@@ -342,6 +344,8 @@ fn storage_and_auth_handlers_are_not_interchangeable() {
 struct RejectionCounter(AtomicUsize);
 
 impl ClientAuth for RejectionCounter {
+    fn add_to_address(&self, _: &mut corten::delivery::BackendAddress) {}
+
     fn apply(&self, _: &RequestMetadata, _: &mut HeaderMap) -> Result<(), ClientAuthError> {
         Ok(())
     }

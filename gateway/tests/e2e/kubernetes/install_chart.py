@@ -126,6 +126,9 @@ def check_permissions() -> None:
         ("features", "watch pods -A", "no"),
         ("features", "get limitranges -n default", "yes"),
         ("features", "get secrets -n features", "yes"),
+        ("features", "get statefulset/corten -n features", "yes"),
+        ("features", "get pod/corten-2 -n features", "yes"),
+        ("features", "list pods -n features", "no"),
     ]:
         command = f"kubectl auth can-i {request} --as=system:serviceaccount:{namespace}:corten"
         found = subprocess.run(command.split(), capture_output=True, text=True, check=False).stdout.strip()
@@ -133,14 +136,15 @@ def check_permissions() -> None:
     print("ok: RBAC")
 
 
-def start_pod(number: int, token: str) -> Callable[[], object]:
-    """Runs a pod's command line in a network namespace, and returns a function that runs its preStop hook."""
+def start_pod(number: int, token: str) -> Callable[[], None]:
+    """Runs a pod's command line in a network namespace, and returns a function that terminates it as a kubelet does."""
     name, address = f"corten-{number}", f"192.0.2.1{number}"
     container = get("tier", f"pod/{name}")["spec"]["containers"][0]
     pid = start(["unshare", "--net", "sleep", "900"]).pid
+    link = f"pod{pid}"
     expect(f"{name} has a network", lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))
     enter = f"nsenter --target {pid} --net"
-    run(f"ip link add name {name} up master pods type veth peer name eth0 netns {pid}")
+    run(f"ip link add name {link} up master pods type veth peer name eth0 netns {pid}")
     for command in ("link set lo up", f"addr add {address}/24 dev eth0", "link set eth0 up"):
         run(f"{enter} ip {command}")
     arguments = " ".join(container["args"])
@@ -149,9 +153,25 @@ def start_pod(number: int, token: str) -> Callable[[], object]:
         "/etc/corten/": "", "=corten-cluster": "=192.0.2.10,192.0.2.11",
     }.items():
         arguments = arguments.replace(old, new)
-    enter += f" env CORTEN_ADMIN_TOKEN={token}"
-    start(f"{enter} corten {arguments}".split())
-    return lambda: run(enter, *container["lifecycle"]["preStop"]["exec"]["command"])
+    stateful_set = next(one["value"] for one in container["env"] if one["name"] == "CORTEN_CLUSTER_STATEFULSET")
+    enter += f" env CORTEN_ADMIN_TOKEN={token} CORTEN_CLUSTER_STATEFULSET={stateful_set} KUBECONFIG=pod-kubeconfig"
+    process = start(f"{enter} corten {arguments}".split())
+
+    def terminate() -> None:
+        run(enter, *container["lifecycle"]["preStop"]["exec"]["command"])
+        process.terminate()
+        assert process.wait(120) == 0, f"{name} failed to stop"
+        run(f"ip link delete {link}")
+        run(f"ip neighbour flush to {address}")
+
+    return terminate
+
+
+def write_pod_kubeconfig() -> None:
+    """The pods use the chart's service account, so that its role is tested too."""
+    config = json.loads(run("kubectl config view --raw --flatten -o json"))
+    config["users"][0]["user"] = {"token": run("kubectl -n tier create token corten").strip()}
+    Path("pod-kubeconfig").write_text(json.dumps(config))
 
 
 def check_handoff() -> None:
@@ -173,14 +193,39 @@ def check_handoff() -> None:
     def states() -> list[str]:
         return [peer["state"] for peer in json.loads(fetch("192.0.2.11:12345/api/v0/cluster"))["peers"]]
 
+    def queued(address: str) -> float:
+        rows = re.findall(r"^corten_queue_items\{.*\} (.+)$", fetch(f"{address}:12345/metrics"), re.MULTILINE)
+        return sum(map(float, rows))
+
+    def start_with_backlog() -> Callable[[], None]:
+        terminate = start_pod(1, token)
+        expect("the pods form a cluster", lambda: states() == ["participant"] * 2)
+        logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "line"}}] * 7}]}]}
+        expect("a pod accepts data", lambda: fetch("192.0.2.11:4318/v1/logs", json.dumps(logs).encode()))
+        return terminate
+
+    def set_disruption(status: str) -> None:
+        patch = {"status": {"conditions": [{"type": "DisruptionTarget", "status": status}]}}
+        run("kubectl -n tier patch pod/corten-1 --subresource=status -p", json.dumps(patch))
+
+    write_pod_kubeconfig()
     start_pod(0, token)
-    pre_stop = start_pod(1, token)
-    expect("the pods form a cluster", lambda: states() == ["participant"] * 2)
-    logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "line"}}] * 7}]}]}
-    expect("a pod accepts data", lambda: fetch("192.0.2.11:4318/v1/logs", json.dumps(logs).encode()))
-    pre_stop()
-    queued = re.compile(r"^corten_queue_items\{.*\} 7(\.0)?$", re.MULTILINE)
-    expect("preStop moves the backlog to the other pod", lambda: queued.search(fetch("192.0.2.10:12345/metrics")))
+    start_with_backlog()()
+    assert queued("192.0.2.10") == 0, "a restart moved the backlog"
+    print("ok: a restart keeps the backlog")
+
+    terminate = start_with_backlog()
+    set_disruption("True")
+    terminate()
+    expect("an eviction moves the backlog to the other pod", lambda: queued("192.0.2.10") == 14)
+
+    set_disruption("False")
+    terminate = start_with_backlog()
+    # Without a kubelet, a deleted pod would disappear before its hook runs.
+    run("kubectl -n tier patch pod/corten-1 -p", json.dumps({"metadata": {"finalizers": ["example.com/test"]}}))
+    run("kubectl -n tier scale statefulset/corten --replicas=1")
+    terminate()
+    expect("a scale-in moves the backlog to the other pod", lambda: queued("192.0.2.10") == 21)
 
 
 def main() -> None:

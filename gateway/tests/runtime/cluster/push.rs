@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 use crate::cluster::nodes::{TestCluster, TestNode, command, until_active};
 
-const CONFIGURATION: &str = r#"
+pub(super) const CONFIGURATION: &str = r#"
 prometheus.receive_http "in" {
 	forward_to = [prometheus.remote_write.out.receiver]
 
@@ -68,7 +68,7 @@ loki.write "out" {
 "#;
 
 const NODES: usize = 3;
-const SERIES: usize = 30;
+pub(super) const SERIES: usize = 30;
 const ROUNDS: usize = 9;
 
 /// The series of a killed node wait this long for its return.
@@ -76,18 +76,18 @@ const SHORT_ORDER_TIMEOUT: &str = "--cluster.order-timeout=15s";
 
 /// A backend that, like Prometheus, stores only what is newer than the last item of its series.
 #[derive(Clone, Default)]
-struct OrderedBackend(Arc<Mutex<StoredSamples>>);
+pub(super) struct OrderedBackend(pub(super) Arc<Mutex<StoredSamples>>);
 
 #[derive(Default)]
-struct StoredSamples {
-    is_up: bool,
+pub(super) struct StoredSamples {
+    pub(super) is_up: bool,
     metric_requests: usize,
     log_requests: usize,
-    timestamps: BTreeMap<String, Vec<i64>>,
+    pub(super) timestamps: BTreeMap<String, Vec<i64>>,
 }
 
 impl OrderedBackend {
-    async fn start() -> (Self, SocketAddr) {
+    pub(super) async fn start() -> (Self, SocketAddr) {
         let backend = Self::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -135,14 +135,14 @@ impl OrderedBackend {
         StatusCode::NO_CONTENT
     }
 
-    fn items(&self) -> usize {
+    pub(super) fn items(&self) -> usize {
         let stored = self.0.lock();
         stored.timestamps.values().map(Vec::len).sum()
     }
 }
 
 /// Sends one sample of every series and one entry of every stream, and returns both statuses.
-async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
+pub(super) async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
     let mut writer = SeriesWriter::new();
     let mut streams: Vec<Value> = Vec::new();
     for pod in (0..SERIES).map(|pod| pod.to_string()) {

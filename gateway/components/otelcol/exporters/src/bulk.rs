@@ -92,6 +92,9 @@ pub(crate) trait DocumentMapping: Send + Sync + 'static {
 
     /// The configured names from which the index of an item is derived.
     fn index_settings(&self) -> Vec<String>;
+
+    /// The other arguments that select the index or the form of a document.
+    fn storage_settings(&self) -> Vec<(&'static str, String)>;
 }
 
 /// Writes a bulk operation. If the ID is empty, one is generated later.
@@ -196,7 +199,8 @@ impl<M> BulkStore<M> {
 #[async_trait]
 impl<M: DocumentMapping> RecordStore for BulkStore<M> {
     fn address(&self) -> BackendAddress {
-        self.client.address(self.mapping.index_settings())
+        let address = self.client.address(self.mapping.index_settings());
+        address.with_storage(self.mapping.storage_settings())
     }
 
     fn encode(

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, offload},
-    delivery::{BackendAddress, DeliveryVerdict, ExportRequest, RetryCause, classify},
+    delivery::{BackendAddress, DeliveryVerdict, ExportRequest, RetryCause, basic_user, classify},
     graph::ComponentError,
     net::{
         client::{BackendResponse, PooledClient, USER_AGENT},
@@ -56,10 +56,9 @@ impl PostClient {
 
     /// The address of the tables or indexes with these names.
     pub(crate) fn address(&self, names: Vec<String>) -> BackendAddress {
-        BackendAddress {
-            urls: self.urls.iter().map(|(url, _)| url.clone()).collect(),
-            names,
-        }
+        let address = BackendAddress::new(self.urls.iter().map(|(url, _)| url.clone()), names);
+        let logins = self.urls.iter().map(|(_, login)| login);
+        with_account(address, logins, &self.headers, self.auth.as_deref())
     }
 
     pub(crate) fn new(
@@ -222,6 +221,27 @@ impl PostClient {
         }
         Ok(response)
     }
+}
+
+/// Adds the tenant and the user of a client to its address. `url_logins` are the `Authorization` headers
+/// for the credentials in its URLs.
+pub(crate) fn with_account<'a>(
+    mut address: BackendAddress,
+    url_logins: impl IntoIterator<Item = &'a Option<HeaderValue>>,
+    headers: &HeaderMap,
+    auth: Option<&dyn ClientAuth>,
+) -> BackendAddress {
+    let logins = url_logins.into_iter().flatten();
+    let mut users: Vec<_> = logins
+        .filter_map(|login| basic_user(login.to_str().ok()?))
+        .collect();
+    users.dedup();
+    address.set_user(users.join(","));
+    address.set_headers(headers);
+    if let Some(auth) = auth {
+        auth.add_to_address(&mut address);
+    }
+    address
 }
 
 pub(crate) fn header_value(

@@ -45,6 +45,15 @@ pub(crate) struct LineArguments {
 }
 
 impl LineArguments {
+    /// The arguments other than `path` that select the key or the form of a line.
+    pub(crate) fn storage_settings(&self) -> [(&'static str, String); 3] {
+        [
+            ("path_attribute", self.path_attribute.clone()),
+            ("line_ending", self.line_ending.clone()),
+            ("gzip", self.gzip.to_string()),
+        ]
+    }
+
     /// Lines have no attributes, so only the path can separate tenants.
     pub(crate) fn check(&self, delivery: &DeliveryBlocks) -> Result<(), ArgumentError> {
         let why = match delivery.tenant_attribute.as_str() {

@@ -76,6 +76,13 @@ pub(crate) trait RecordStore: Send + Sync + 'static {
     }
 }
 
+/// The address of a list of equivalent servers. Version 0.2 compares only the first.
+pub(crate) fn address_of_servers(urls: &[http::Uri]) -> BackendAddress {
+    let mut others: Vec<_> = urls.iter().skip(1).map(ToString::to_string).collect();
+    others.sort();
+    BackendAddress::from_urls(urls.first().cloned()).with_storage([("endpoints", others.join(","))])
+}
+
 /// The location of a record, and the index of its item.
 pub(crate) struct RecordSpan {
     pub(crate) item: u64,

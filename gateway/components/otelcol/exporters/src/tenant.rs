@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use engine::{
     batch::{MemoryBudget, WorkingMemory},
-    delivery::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture},
+    delivery::{
+        AddressScope, BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture,
+    },
     graph::ComponentError,
 };
 use protos::{Signal, edit::edit_metered};
@@ -121,7 +123,13 @@ pub(crate) struct TaggingDestination {
 
 impl Destination for TaggingDestination {
     fn address(&self) -> BackendAddress {
-        self.backend.address()
+        let mut address = self.backend.address();
+        address.set(
+            AddressScope::Tenant,
+            "tenant_attribute",
+            &self.tagger.attribute,
+        );
+        address
     }
 
     fn url(&self, signal: engine::batch::Signal) -> Option<&http::Uri> {

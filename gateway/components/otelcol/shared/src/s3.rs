@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cloud::sigv4::{self, Sigv4, Sigv4Signer};
 use engine::{
-    delivery::BackendAddress,
+    delivery::{AddressScope, BackendAddress},
     graph::ComponentError,
     net::{
         client::{ClientSettings, PooledClient},
@@ -212,16 +212,18 @@ impl S3Archive {
     /// The address of the objects whose keys start with `path` and the configured prefixes.
     pub fn address(&self, path: &str) -> BackendAddress {
         let arguments = &self.arguments;
-        BackendAddress {
-            // An invalid URL is reported by each upload.
-            urls: Vec::from_iter(self.url(&arguments.s3_bucket, "", &[]).ok()),
-            names: vec![
-                path.to_owned(),
-                arguments.s3_prefix.clone(),
-                arguments.s3_partition_format.clone(),
-                arguments.file_prefix.clone(),
-            ],
-        }
+        let names = vec![
+            path.to_owned(),
+            arguments.s3_prefix.clone(),
+            arguments.s3_partition_format.clone(),
+            arguments.file_prefix.clone(),
+        ];
+        let mut address = BackendAddress::new(self.url(&arguments.s3_bucket, "", &[]).ok(), names);
+        address.set(AddressScope::User, "role_arn", &arguments.role_arn);
+        address.with_storage([
+            ("region", &arguments.region),
+            ("s3_partition_timezone", &arguments.s3_partition_timezone),
+        ])
     }
 }
 

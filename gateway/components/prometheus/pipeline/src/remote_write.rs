@@ -28,15 +28,15 @@ mod outgoing;
 use std::{sync::Arc, time::Duration};
 
 use backend::RemoteWriteBackend;
-use backlog_rules::{APPLIED_RULES, BacklogRules};
+use backlog_rules::BacklogRules;
 use engine::{
     batch::{
         Batch, Codec, ConsumeFuture, Consumer, Payload, PrometheusPayload, QueueKey, Refusal,
         RequestMetadata, StagedWrites, copy_cost, offload,
     },
     delivery::{
-        self, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName, QueueSender,
-        admit,
+        self, APPLIED_RULES, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
+        QueueSender, admit,
     },
     graph::{self, ComponentContext, ComponentError, TenantRole, TotalFailure},
 };

@@ -24,11 +24,14 @@ pub use url::{UrlError, url};
 use std::{collections::BTreeMap, sync::Arc};
 
 use credential::{CredentialSource, non_empty};
-use engine::net::{
-    client::{ClientSettings, PooledClient},
-    dial,
-    proxy::{ProxyConfig, ProxyUrlError},
-    tls::ClientTls,
+use engine::{
+    delivery::BackendAddress,
+    net::{
+        client::{ClientSettings, PooledClient},
+        dial,
+        proxy::{ProxyConfig, ProxyUrlError},
+        tls::ClientTls,
+    },
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use syntax::Secret;
@@ -208,6 +211,26 @@ impl HttpClientArguments {
         self.http_headers
             .keys()
             .chain(self.http_header_files.keys())
+    }
+
+    /// Adds the tenant and the user that these arguments select to an exporter's address.
+    pub fn add_to_address(&self, address: &mut BackendAddress) {
+        for (name, values) in &self.http_headers {
+            let values: Vec<&str> = values.iter().map(Secret::expose).collect();
+            address.set_header(name, values.join(",").as_bytes());
+        }
+        for (name, files) in &self.http_header_files {
+            // A backend reads the first of several values.
+            if let Some(file) = files.first() {
+                address.set_header_file(name, file);
+            }
+        }
+        match (&self.basic_auth, &self.oauth2) {
+            (Some(login), _) if login.username_file.is_empty() => address.set_user(&login.username),
+            (Some(login), _) => address.set_user_file(&login.username_file),
+            (None, Some(oauth2)) => address.set_user(&oauth2.client_id),
+            (None, None) => {}
+        }
     }
 
     fn parse_header_files(&self) -> Result<Vec<(HeaderName, CredentialSource)>, ArgumentError> {

@@ -7,7 +7,9 @@ use data_encoding::HEXLOWER;
 use engine::{
     batch::Tenant,
     boxed,
-    delivery::{BackendAddress, DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy},
+    delivery::{
+        AddressScope, BackendAddress, DeliveryVerdict, EndpointIdentity, EndpointSet, RetryPolicy,
+    },
     graph::ComponentError,
     net::tenant::TENANT_HEADER,
 };
@@ -217,11 +219,13 @@ pub fn default_tenant_header(name: &str) -> Result<Option<HeaderValue>, Argument
 }
 
 /// Identifies a backend by its URL, user name and tenant header. Other headers can differ between
-/// nodes that write to the same place.
+/// nodes that write to the same place. Unless `names_tenant` is set, the tenant in `headers` is the
+/// `default_tenant`.
 pub fn backend_address(
     url: Option<Uri>,
     client: &HttpClientArguments,
     headers: &HeaderMap,
+    names_tenant: bool,
 ) -> BackendAddress {
     let account = client
         .basic_auth
@@ -230,10 +234,15 @@ pub fn backend_address(
     let tenant = headers
         .get(TENANT_HEADER)
         .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
-    BackendAddress {
-        urls: url.into_iter().collect(),
-        names: vec![account.unwrap_or_default(), tenant.unwrap_or_default()],
+    let tenant = tenant.unwrap_or_default();
+    let mut address = BackendAddress::new(url, vec![account.unwrap_or_default(), tenant.clone()]);
+    address.set_headers(headers);
+    if !names_tenant {
+        address.set_header(TENANT_HEADER.as_str(), b"");
+        address.set(AddressScope::Tenant, "default_tenant", tenant);
     }
+    client.add_to_address(&mut address);
+    address
 }
 
 /// Sends requests to an endpoint.
@@ -259,7 +268,12 @@ impl PushClient {
         }
 
         Ok(Self {
-            address: backend_address(endpoint.url().ok(), &endpoint.client(), &headers),
+            address: backend_address(
+                endpoint.url().ok(),
+                &endpoint.client(),
+                &headers,
+                endpoint.names_tenant(),
+            ),
             client: HttpClient::new(&endpoint.client())?,
             url: endpoint
                 .url()

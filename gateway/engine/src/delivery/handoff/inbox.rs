@@ -6,14 +6,15 @@ use bytes::Bytes;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    eligibility::backend_fingerprint,
-    wire::{EndpointReference, HANDLER, HandoffChunk, HandoffRecord},
+    identity::{LocalDestination, SourceDestination},
+    rules,
+    wire::{HANDLER, HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
     batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
     cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     delivery::DeadLetters,
-    services::Services,
+    services::{AddressDifference, Services},
 };
 
 /// The number of WAL counters that hold the last record of a source queue. Counters are never
@@ -23,8 +24,8 @@ const DEDUPLICATION_SLOTS: u64 = 256;
 /// How long the lookup of a destination is reused, because it reads the statistics of all queues.
 const LOOKUP_LIFETIME: Duration = Duration::from_millis(250);
 
-/// An upper bound of the bytes that the WAL adds to each record.
-const RECORD_OVERHEAD: usize = 128;
+/// The steps of the search for the spare space, which find it to a millionth of the free space.
+const SPARE_SEARCH_STEPS: u32 = 20;
 
 /// Why a chunk was not stored.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +42,9 @@ pub enum InboxError {
     /// This node would not deliver the data.
     #[error("{0} is not running on the receiving node, or has different endpoints there")]
     UnknownDestination(String),
+    /// This node would deliver the data in another way.
+    #[error("{0} has {1} on the receiving node")]
+    Differs(String, AddressDifference),
     /// The data would evict other data.
     #[error("{0} has reached its size limit on the receiving node")]
     Full(String),
@@ -73,18 +77,20 @@ struct InboxState {
 #[derive(Debug)]
 struct DestinationLookup {
     source: SourceDestination,
-    name: Arc<str>,
+    local: LocalDestination,
     /// The totals of its queues, if it drops its oldest data at a limit.
     evicting: Option<wal::QueueStats>,
     expires: Instant,
 }
 
-/// A destination as the leaving node describes it.
-#[derive(Debug, PartialEq, Eq)]
-struct SourceDestination {
-    name: String,
-    endpoint: Option<EndpointReference>,
-    backend: Option<u64>,
+/// Where the records of a chunk are stored.
+enum InboxRoute<'a> {
+    /// The dead letters of a tenant.
+    DeadLetters(&'a str, LocalDestination),
+    /// The input of a stateful component, by queue name.
+    Backlog(String),
+    /// An inherited queue, by name.
+    Inherited(String, &'a mut DestinationLookup),
 }
 
 impl HandoffInbox {
@@ -107,17 +113,71 @@ impl HandoffInbox {
         self.state.lock().await.is_closed = true;
     }
 
-    /// Stores the records of a chunk that are not stored yet, and returns when they are durable.
+    /// Stores the records of a chunk that are not stored yet, and returns when they are durable. Only
+    /// an offer has a response.
     ///
     /// # Errors
     /// If this node cannot deliver the records or has no space for them.
-    pub async fn receive(&self, chunk: Bytes) -> Result<(), InboxError> {
+    pub async fn receive(&self, chunk: Bytes) -> Result<Option<OfferResponse>, InboxError> {
         let chunk = HandoffChunk::from_bytes(chunk)?;
         let inbox = self.clone();
         let mut state = self.state.clone().lock_owned().await;
+        if chunk.is_offer {
+            return self.respond_to_offer(&mut state, &chunk).map(Some);
+        }
         // A commit continues after a request times out, so the lock must outlive the request too.
         let task = tokio::spawn(async move { inbox.store(&mut state, &chunk).await });
-        task.await.unwrap_or(Err(InboxError::Closed))
+        task.await.unwrap_or(Err(InboxError::Closed)).map(|()| None)
+    }
+
+    fn respond_to_offer(
+        &self,
+        state: &mut InboxState,
+        offer: &HandoffChunk,
+    ) -> Result<OfferResponse, InboxError> {
+        let (has_same_address, spare_bytes) = match self.route(state, offer)? {
+            InboxRoute::DeadLetters(_, local) => {
+                (local.has_same_address, self.spare_for_dead_letters())
+            }
+            InboxRoute::Backlog(_) => (true, self.spare_bytes(&wal::Pool::Staging)),
+            InboxRoute::Inherited(_, lookup) => {
+                let spare = self.spare_bytes(&wal::Pool::Destination(lookup.local.name.clone()));
+                let below_limit = lookup
+                    .evicting
+                    .as_ref()
+                    .map_or(u64::MAX, bytes_below_limits);
+                (lookup.local.has_same_address, spare.min(below_limit))
+            }
+        };
+        Ok(OfferResponse {
+            has_same_address,
+            spare_bytes,
+        })
+    }
+
+    /// The most bytes for which [`wal::Wal::has_spare_space`] holds.
+    fn spare_bytes(&self, pool: &wal::Pool) -> u64 {
+        let wal = self.services.wal();
+        let Some(mut too_much) = wal.room().1 else {
+            return u64::MAX;
+        };
+        let mut fitting = 0;
+        for _ in 0..SPARE_SEARCH_STEPS {
+            let middle = u64::midpoint(fitting, too_much);
+            if wal.has_spare_space(pool, middle) {
+                fitting = middle;
+            } else {
+                too_much = middle;
+            }
+        }
+        fitting
+    }
+
+    /// Dead letters evict nothing while half of the WAL is free.
+    fn spare_for_dead_letters(&self) -> u64 {
+        let stats = self.services.wal().stats();
+        let spare = |free: u64| free.saturating_sub(stats.owed_bytes) / 2;
+        stats.room_bytes.map_or(u64::MAX, spare)
     }
 
     async fn store(&self, state: &mut InboxState, chunk: &HandoffChunk) -> Result<(), InboxError> {
@@ -133,17 +193,16 @@ impl HandoffInbox {
         let Some(last) = records.last() else {
             return Ok(());
         };
-        if state.is_closed {
-            return Err(InboxError::Closed);
-        }
 
-        let queue = self.queue_for(state, chunk, records).await?;
+        let route = self.route(state, chunk)?;
+        let inherited = inherit_records(&route, chunk, records)?;
+        let queue = self.open_queue(route, records).await?;
         let was_empty = queue.pending_records() == 0;
-        let append = |record: &HandoffRecord| wal::Append {
+        let append = |record| wal::Append {
             queues: (&queue).into(),
-            record: record.to_record(),
+            record,
         };
-        let appends = records.iter().map(append).collect();
+        let appends = inherited.into_iter().map(append).collect();
         // Counters wrap, so an increment can set any value.
         let counts = vec![(counter, last.id.wrapping_sub(last_stored))];
         let committed = wal.commit_counting(appends, counts).await;
@@ -158,55 +217,63 @@ impl HandoffInbox {
         Ok(committed?)
     }
 
-    /// Opens the queue for these records, if they fit.
-    async fn queue_for(
+    fn route<'a>(
         &self,
-        state: &mut InboxState,
-        chunk: &HandoffChunk,
-        records: &[HandoffRecord],
-    ) -> Result<wal::Queue, InboxError> {
-        let wal = self.services.wal().clone();
+        state: &'a mut InboxState,
+        chunk: &'a HandoffChunk,
+    ) -> Result<InboxRoute<'a>, InboxError> {
+        if state.is_closed {
+            return Err(InboxError::Closed);
+        }
         if let Some((tenant, destination)) = parse_dead_letters_name(&chunk.queue) {
-            // Dead letters outlive their component, so it does not have to be running.
-            let name = self.local_name(destination, chunk.endpoint)?;
-            // They evict nothing while half of the WAL is free. Another node may have more space.
-            let stats = wal.stats();
-            let bytes: u64 = records.iter().map(stored_bytes).sum();
-            if stats
-                .room_bytes
-                .is_some_and(|free| free < stats.owed_bytes + 2 * bytes)
-            {
-                return Err(InboxError::NoSpace);
-            }
-            return Ok(DeadLetters::new(wal).queue(&name, tenant).await?);
+            let source = SourceDestination::of_chunk(destination, chunk);
+            let local = source.find_for_dead_letters(&self.services)?;
+            return Ok(InboxRoute::DeadLetters(tenant, local));
         }
 
         let (destination, key) = QueueKey::parse(&chunk.queue)
             .ok_or_else(|| InboxError::UnknownQueue(chunk.queue.clone()))?;
-        let (name, pool) = if self.services.queues().has_backlog(destination) {
-            (
-                key.queue_name(destination, QueueLocation::First),
-                wal::Pool::Staging,
-            )
-        } else {
-            let source = SourceDestination {
-                name: destination.to_owned(),
-                endpoint: chunk.endpoint,
-                backend: chunk.backend,
-            };
-            let lookup = match state.last_lookup.take() {
-                Some(last) if last.source == source && Instant::now() < last.expires => last,
-                _ => self.look_up(source)?,
-            };
-            let lookup = state.last_lookup.insert(lookup);
-            if let Some(totals) = &mut lookup.evicting {
-                reserve_capacity(totals, records)?;
-            }
-            let name = key.queue_name(&lookup.name, QueueLocation::Inherited(chunk.origin));
-            (name, wal::Pool::Destination(lookup.name.clone()))
-        };
+        if self.services.queues().has_backlog(destination) {
+            let name = key.queue_name(destination, QueueLocation::First);
+            return Ok(InboxRoute::Backlog(name));
+        }
 
-        if !wal.has_spare_space(&pool, records.iter().map(stored_bytes).sum()) {
+        let source = SourceDestination::of_chunk(destination, chunk);
+        let lookup = match state.last_lookup.take() {
+            Some(last) if last.source == source && Instant::now() < last.expires => last,
+            _ => self.look_up(source)?,
+        };
+        let name = key.queue_name(&lookup.local.name, QueueLocation::Inherited(chunk.origin));
+        Ok(InboxRoute::Inherited(
+            name,
+            state.last_lookup.insert(lookup),
+        ))
+    }
+
+    /// Opens the queue for these records, if they fit.
+    async fn open_queue(
+        &self,
+        route: InboxRoute<'_>,
+        records: &[HandoffRecord],
+    ) -> Result<wal::Queue, InboxError> {
+        let wal = self.services.wal().clone();
+        let bytes: u64 = records.iter().map(HandoffRecord::stored_bytes).sum();
+        let (name, pool) = match route {
+            InboxRoute::DeadLetters(..) if bytes > self.spare_for_dead_letters() => {
+                return Err(InboxError::NoSpace);
+            }
+            InboxRoute::DeadLetters(tenant, local) => {
+                return Ok(DeadLetters::new(wal).queue(&local.name, tenant).await?);
+            }
+            InboxRoute::Backlog(name) => (name, wal::Pool::Staging),
+            InboxRoute::Inherited(name, lookup) => {
+                if let Some(totals) = &mut lookup.evicting {
+                    reserve_capacity(totals, records)?;
+                }
+                (name, wal::Pool::Destination(lookup.local.name.clone()))
+            }
+        };
+        if !wal.has_spare_space(&pool, bytes) {
             return Err(InboxError::NoSpace);
         }
 
@@ -218,35 +285,12 @@ impl HandoffInbox {
         Ok(queue)
     }
 
-    fn local_name(
-        &self,
-        destination: &str,
-        endpoint: Option<EndpointReference>,
-    ) -> Result<String, InboxError> {
-        let name = match endpoint {
-            Some(endpoint) => endpoint.name_in(self.services.wal(), destination),
-            None => Some(destination.to_owned()),
-        };
-        name.ok_or_else(|| InboxError::UnknownDestination(destination.to_owned()))
-    }
-
     fn look_up(&self, source: SourceDestination) -> Result<DestinationLookup, InboxError> {
-        let name: Arc<str> = match self.local_name(&source.name, source.endpoint) {
-            // Endpoints that differ in a header or a password can still have the same backend.
-            Err(_) if source.backend.is_some() => source.name.as_str().into(),
-            name => name?.into(),
-        };
-        let has_same_backend = source.backend.is_none()
-            || source.backend == backend_fingerprint(&self.services, &name);
-        if !has_same_backend || !self.services.queues().destinations().contains(&name) {
-            return Err(InboxError::UnknownDestination(source.name));
-        }
-
+        let local = source.find_running(&self.services)?;
         let evicts = |stats: &wal::QueueStats| stats.limits.policy == wal::Policy::DropOldest;
-        let queues =
-            self.services.wal().iter_queues().filter(|stats| {
-                QueueKey::parse(&stats.name).is_some_and(|(owner, _)| *owner == *name)
-            });
+        let queues = self.services.wal().iter_queues().filter(|stats| {
+            QueueKey::parse(&stats.name).is_some_and(|(owner, _)| *owner == *local.name)
+        });
         let totals = queues.reduce(|mut totals, stats| {
             totals.add(&stats);
             if evicts(&stats) {
@@ -257,15 +301,55 @@ impl HandoffInbox {
         });
         Ok(DestinationLookup {
             source,
-            name,
+            local,
             evicting: totals.filter(evicts),
             expires: Instant::now() + LOOKUP_LIFETIME,
         })
     }
 }
 
-fn stored_bytes(record: &HandoffRecord) -> u64 {
-    (record.payload.len() + record.attributes.len() + RECORD_OVERHEAD) as u64
+/// Converts records to the form in which this node stores them.
+fn inherit_records(
+    route: &InboxRoute<'_>,
+    chunk: &HandoffChunk,
+    records: &[HandoffRecord],
+) -> Result<Vec<wal::Record>, InboxError> {
+    let mut records: Vec<_> = records.iter().map(HandoffRecord::to_record).collect();
+    let local = match route {
+        InboxRoute::DeadLetters(_, local) => local,
+        InboxRoute::Inherited(_, lookup) => &lookup.local,
+        InboxRoute::Backlog(_) => return Ok(records),
+    };
+    let Some(own) = &local.rules else {
+        return Ok(records);
+    };
+
+    let is_restart_of_earlier_release = chunk.address.is_none() && chunk.backend.is_some();
+    let source = chunk.address.as_ref();
+    let source = source.map_or(&[][..], |address| &address.rules);
+    for record in &mut records {
+        if is_restart_of_earlier_release && rules::has_passed_others(record, own) {
+            let difference = AddressDifference::of_rules();
+            return Err(InboxError::Differs(local.name.to_string(), difference));
+        }
+        rules::exempt_from(record, own, source);
+    }
+    Ok(records)
+}
+
+/// The bytes until a queue reaches a limit, if further records resemble the queued ones.
+fn bytes_below_limits(totals: &wal::QueueStats) -> u64 {
+    let limits = [
+        (totals.bytes, totals.limits.bytes),
+        (totals.records, totals.limits.records),
+        (totals.items, totals.limits.items),
+    ];
+    let estimates = limits.into_iter().filter_map(|(used, limit)| {
+        let free = limit?.saturating_sub(used);
+        Some(free.saturating_mul(totals.bytes.checked_div(used)?))
+    });
+    let byte_limit = totals.limits.bytes;
+    estimates.chain(byte_limit).min().unwrap_or(u64::MAX)
 }
 
 /// Adds records to the totals of a queue, and fails if they exceed its limits.
@@ -276,7 +360,7 @@ fn reserve_capacity(
     for record in records {
         totals.records += 1;
         totals.items = totals.items.saturating_add(record.items);
-        totals.bytes += stored_bytes(record);
+        totals.bytes += record.stored_bytes();
     }
     let exceeds = |used: u64, limit: Option<u64>| limit.is_some_and(|limit| used > limit);
     if exceeds(totals.records, totals.limits.records)
@@ -297,7 +381,10 @@ impl PeerHandler for HandoffInbox {
         Box::pin(async move {
             let _reservation = reservation;
             match self.receive(request.body).await {
-                Ok(()) => Ok(PeerAck::default()),
+                Ok(response) => Ok(PeerAck {
+                    message: response.map(|response| serde_json::json!(response).to_string()),
+                    ..PeerAck::default()
+                }),
                 Err(error) => Err(Refusal::unavailable("handoff", error.to_string())),
             }
         })

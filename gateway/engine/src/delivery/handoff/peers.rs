@@ -5,13 +5,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, wire::HANDLER};
+use super::{
+    HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, OfferResponse, wire::HANDLER,
+};
 use crate::{
     batch::{RequestMetadata, Tenant},
     boxed,
     cluster::{ClusterNode, HANDOFF_OVERLAP, PeerError, PeerRequest},
     services::Services,
 };
+
+/// The first release that responds to offers, keeps its rules from inherited samples, and reports its
+/// log backlogs.
+const FIRST_CURRENT_RELEASE: (u64, u64) = (0, 3);
 
 /// Hands off the WAL of a node that has left the ring and stopped its components.
 #[boxed]
@@ -23,11 +29,7 @@ pub async fn hand_off_to_peers(
     let cluster = services.cluster();
     cluster.set_handing_off(true);
     let source = HandoffSource::new(services.wal(), cluster.handover_times(), cluster);
-    let source = match purpose {
-        HandoffPurpose::Decommission => source,
-        HandoffPurpose::Shutdown => source.at_shutdown_of(services),
-    };
-    let summary = source.run(timeout).await;
+    let summary = source.of_node(services, purpose).run(timeout).await;
     if summary.records > 0 {
         tokio::time::sleep(HANDOFF_OVERLAP).await;
     }
@@ -40,7 +42,15 @@ impl HandoffTarget for ClusterNode {
         self.active_peers()
     }
 
-    fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>> {
+    fn is_earlier_release(&self, node: &str) -> bool {
+        self.runs_release_before(node, FIRST_CURRENT_RELEASE)
+    }
+
+    fn send<'a>(
+        &'a self,
+        node: &'a str,
+        chunk: Bytes,
+    ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>> {
         let request = PeerRequest {
             component: HANDLER.to_owned(),
             // The protocol requires a signal, but the handler reads it from the queue's name.
@@ -52,6 +62,13 @@ impl HandoffTarget for ClusterNode {
             otlp: None,
             body: chunk,
         };
-        Box::pin(async move { Self::send(self, node, request).await.map(drop) })
+        Box::pin(async move {
+            let Some(response) = Self::send(self, node, request).await?.message else {
+                return Ok(None);
+            };
+            serde_json::from_str(&response).map_err(|error| {
+                PeerError::Unreachable(format!("invalid response to a handoff: {error}"))
+            })
+        })
     }
 }

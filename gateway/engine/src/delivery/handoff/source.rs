@@ -6,6 +6,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,11 +17,14 @@ use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    eligibility::{backend_fingerprint, may_move},
-    wire::{EndpointReference, HandoffChunk, HandoffRecord},
+    eligibility::{EligibleMembers, eligible_members},
+    identity::LeavingDestination,
+    placement::{QueueGroup, QueuePlacement},
+    rules::{self, RELABELLED},
+    wire::{HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, dead_letters_of},
+    batch::{QueueKey, QueueLocation, Signal, dead_letters_of, offload},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
     services::Services,
@@ -40,7 +44,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a handoff continues while no node accepts any data.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same for [`HandoffPurpose::Shutdown`].
+/// The same for a node that may restart.
 const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// No chunk starts this close to the time limit, or in the last quarter of a short limit. A chunk that
@@ -48,6 +52,9 @@ const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const LAST_CHUNK_MARGIN: Duration = Duration::from_secs(2);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How many different refusals of one queue an error lists.
+const REPORTED_FAILURES: usize = 4;
 
 /// The WAL counter with a random number that distinguishes this WAL's queues from those of others.
 const IDENTITY: &str = "handoff identity";
@@ -60,8 +67,17 @@ pub trait HandoffTarget: Sync {
     /// The names of the nodes.
     fn nodes(&self) -> Vec<String>;
 
+    /// Whether a node runs a release before 0.3.
+    fn is_earlier_release(&self, _node: &str) -> bool {
+        false
+    }
+
     /// Passes a chunk to a node's [`HandoffInbox`](super::HandoffInbox).
-    fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>>;
+    fn send<'a>(
+        &'a self,
+        node: &'a str,
+        chunk: Bytes,
+    ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>>;
 }
 
 /// Why a WAL is handed off.
@@ -72,6 +88,9 @@ pub enum HandoffPurpose {
     /// The node may restart, or the whole cluster may be stopping. The handoff waits for no absent
     /// node, and moves only the data that another node would deliver in the same way.
     Shutdown,
+    /// The node returns with its disk. Of the data that a shutdown moves, only that which other nodes
+    /// wait for does.
+    Restart,
 }
 
 /// The outcome of a handoff.
@@ -88,6 +107,13 @@ pub struct HandoffSummary {
     pub remaining_items: u64,
     /// Why data remains, by destination. It is empty if the handoff is complete.
     pub errors: BTreeMap<String, String>,
+    /// Whether the node returns with its disk. The other fields then cover only the queues that were to move.
+    #[serde(
+        default,
+        rename = "restart",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub is_restart: bool,
 }
 
 /// Why a queue was not handed off completely.
@@ -95,10 +121,32 @@ pub struct HandoffSummary {
 enum TransferError {
     #[error("no other cluster member is active and reachable")]
     NoNode,
+    /// One node for each distinct message.
+    #[error("{}", describe_failures(.0))]
+    Nodes(BTreeMap<String, String>),
     #[error("{node}: {message}")]
     Node { node: String, message: String },
     #[error(transparent)]
     Wal(#[from] wal::Error),
+}
+
+fn describe_failures(node_by_message: &BTreeMap<String, String>) -> String {
+    let failures = node_by_message.iter().take(REPORTED_FAILURES);
+    let failures = failures.map(|(message, node)| format!("{node}: {message}"));
+    failures.collect::<Vec<_>>().join("; ")
+}
+
+/// A queue with data to hand off.
+struct PendingQueue {
+    destination: String,
+    stats: wal::QueueStats,
+    members: EligibleMembers,
+}
+
+impl PendingQueue {
+    fn has_dead_letters(&self) -> bool {
+        dead_letters_of(&self.stats.name).is_some()
+    }
 }
 
 /// Empties a WAL whose queues have no consumers.
@@ -106,10 +154,11 @@ pub struct HandoffSource<'a> {
     wal: &'a wal::Wal,
     handovers: HandoverTimes,
     target: &'a dyn HandoffTarget,
-    /// The node's services, for [`HandoffPurpose::Shutdown`].
-    shutdown: Option<&'a Services>,
-    /// The `endpoint` and `backend` of the chunks, by destination.
-    endpoints: HashMap<String, (Option<EndpointReference>, Option<u64>)>,
+    /// The services of the node that has the WAL, unless that node is lost.
+    node: Option<&'a Services>,
+    purpose: HandoffPurpose,
+    destinations: HashMap<String, Arc<LeavingDestination>>,
+    placement: QueuePlacement,
     /// The nodes that are skipped until the next pass over the queues.
     unreachable: HashSet<String>,
     /// The time from which no chunk is started.
@@ -124,17 +173,20 @@ impl<'a> HandoffSource<'a> {
             wal,
             handovers,
             target,
-            shutdown: None,
-            endpoints: HashMap::new(),
+            node: None,
+            purpose: HandoffPurpose::Decommission,
+            destinations: HashMap::new(),
+            placement: QueuePlacement::default(),
             unreachable: HashSet::new(),
             cutoff: None,
             summary: HandoffSummary::default(),
         }
     }
 
-    pub(super) fn at_shutdown_of(self, services: &'a Services) -> Self {
+    pub(super) fn of_node(self, services: &'a Services, purpose: HandoffPurpose) -> Self {
         Self {
-            shutdown: Some(services),
+            node: Some(services),
+            purpose,
             ..self
         }
     }
@@ -152,7 +204,10 @@ impl<'a> HandoffSource<'a> {
             Ok(Ok(())) | Err(_) => "the handoff timed out".to_owned(),
         };
         let mut errors = std::mem::take(&mut self.summary.errors);
-        for (destination, stats) in self.pending() {
+        for PendingQueue {
+            destination, stats, ..
+        } in self.pending()
+        {
             self.summary.remaining_items += stats.items;
             let error = errors.remove(&destination).unwrap_or_else(|| cause.clone());
             self.summary.errors.entry(destination).or_insert(error);
@@ -162,26 +217,81 @@ impl<'a> HandoffSource<'a> {
 
     /// The queues with data, sorted by destination. Metrics are first, because other nodes wait for
     /// those that remain. Journals refer to positions in this WAL, so they stay behind.
-    fn pending(&self) -> Vec<(String, wal::QueueStats)> {
+    fn pending(&self) -> Vec<PendingQueue> {
+        let has_current_member = !self.nodes(EligibleMembers::Current).is_empty();
         let queues = self.wal.iter_queues().filter(|stats| stats.records > 0);
         let queues = queues.filter_map(|stats| {
             let owner = || QueueKey::parse(&stats.name).map(|(owner, _)| owner);
             let destination = dead_letters_of(&stats.name).or_else(owner)?.to_owned();
-            let moves = self
-                .shutdown
-                .is_none_or(|services| may_move(services, &stats.name));
-            moves.then_some((destination, stats))
+            let members = match self.node {
+                Some(node) => eligible_members(node, self.purpose, &stats.name)?,
+                None => EligibleMembers::All,
+            };
+            (members == EligibleMembers::All || has_current_member).then_some(PendingQueue {
+                destination,
+                stats,
+                members,
+            })
         });
         let mut queues: Vec<_> = queues.collect();
-        queues.sort_by_cached_key(|(destination, stats)| {
+        queues.sort_by_cached_key(|queue| {
+            let name = &queue.stats.name;
             (
-                QueueKey::parse(&stats.name).is_none_or(|(_, key)| key.signal != Signal::Metrics),
-                destination.clone(),
-                Reverse(QueueLocation::from_queue_name(&stats.name).depth()),
-                stats.oldest,
+                QueueKey::parse(name).is_none_or(|(_, key)| key.signal != Signal::Metrics),
+                queue.destination.clone(),
+                queue.has_dead_letters(),
+                Reverse(QueueLocation::from_queue_name(name).depth()),
+                queue.stats.oldest,
             )
         });
         queues
+    }
+
+    fn nodes(&self, members: EligibleMembers) -> Vec<String> {
+        let mut nodes = self.target.nodes();
+        nodes.retain(|node| {
+            members == EligibleMembers::All || !self.target.is_earlier_release(node)
+        });
+        nodes
+    }
+
+    fn destination(&mut self, name: &str) -> Arc<LeavingDestination> {
+        let describe = || {
+            Arc::new(LeavingDestination::new(
+                self.wal,
+                self.node,
+                self.purpose,
+                name,
+            ))
+        };
+        let known = self.destinations.entry(name.to_owned());
+        known.or_insert_with(describe).clone()
+    }
+
+    /// The group of each queue.
+    fn group(&mut self, queues: &[PendingQueue], identity: u64) -> Vec<QueueGroup> {
+        let mut bytes = HashMap::<u64, u64>::new();
+        let mut ids = Vec::new();
+        for PendingQueue {
+            destination, stats, ..
+        } in queues
+        {
+            let sender = &self.destination(destination).sender;
+            let first_name = QueueKey::parse(&stats.name)
+                .map(|(_, key)| key.queue_name(sender, QueueLocation::First));
+            let id = xxh3_64_with_seed(
+                first_name.as_ref().unwrap_or(&stats.name).as_bytes(),
+                identity,
+            );
+            *bytes.entry(id).or_default() +=
+                stats.bytes + stats.records * HandoffRecord::OVERHEAD_BYTES;
+            ids.push(id);
+        }
+        let group = |id| QueueGroup {
+            id,
+            bytes: bytes[&id],
+        };
+        ids.into_iter().map(group).collect()
     }
 
     async fn transfer_all(&mut self) -> Result<(), wal::Error> {
@@ -197,12 +307,17 @@ impl<'a> HandoffSource<'a> {
         loop {
             let records = self.summary.records;
             self.unreachable.clear();
-            for (destination, stats) in self.pending() {
-                if let Err(error) = self
-                    .transfer(&destination, &stats.name, identity.get())
-                    .await
-                {
-                    self.summary.errors.insert(destination, error.to_string());
+            self.placement.begin_pass();
+            let queues = self.pending();
+            let groups = self.group(&queues, identity.get());
+            for (queue, group) in queues.into_iter().zip(groups) {
+                if self.is_past_cutoff() {
+                    break;
+                }
+                if let Err(error) = self.transfer(&queue, group, identity.get()).await {
+                    self.summary
+                        .errors
+                        .insert(queue.destination, error.to_string());
                 }
             }
             if self.summary.records > records {
@@ -223,75 +338,74 @@ impl<'a> HandoffSource<'a> {
     }
 
     fn stall_timeout(&self) -> Duration {
-        match self.shutdown {
-            None => STALL_TIMEOUT,
-            Some(_) if self.target.nodes().is_empty() => Duration::ZERO,
-            Some(_) => SHUTDOWN_STALL_TIMEOUT,
+        match self.purpose {
+            HandoffPurpose::Decommission => STALL_TIMEOUT,
+            _ if self.target.nodes().is_empty() => Duration::ZERO,
+            _ => SHUTDOWN_STALL_TIMEOUT,
         }
     }
 
     /// Whether a chunk with an unknown outcome is worth retrying on this node.
     fn waits_for(&self, node: &str) -> bool {
-        self.shutdown.is_none() || self.target.nodes().iter().any(|active| active == node)
+        self.purpose == HandoffPurpose::Decommission
+            || self.target.nodes().iter().any(|active| active == node)
     }
 
     /// Sends a queue to one node, and what that node does not accept to the next.
     async fn transfer(
         &mut self,
-        destination: &str,
-        name: &str,
+        pending: &PendingQueue,
+        group: QueueGroup,
         identity: u64,
     ) -> Result<(), TransferError> {
+        let name = &pending.stats.name;
         let Some(queue) = self.wal.find_queue(name) else {
             return Ok(());
         };
+        let destination = self.destination(&pending.destination);
+        let origin = xxh3_64_with_seed(name.as_bytes(), identity);
 
-        let known = self.endpoints.entry(destination.to_owned());
-        let (endpoint, backend) = *known.or_insert_with(|| {
-            let mut endpoint = EndpointReference::for_destination(self.wal, destination);
-            if let Some(endpoint) = &mut endpoint {
-                // Older versions ignore `backend`, and accept any URL for an only endpoint.
-                endpoint.is_only &= self.shutdown.is_none();
-            }
-            (
-                endpoint,
-                self.shutdown
-                    .and_then(|services| backend_fingerprint(services, destination)),
-            )
-        });
-        let header = HandoffChunk {
-            queue: name.to_owned(),
-            origin: xxh3_64_with_seed(name.as_bytes(), identity),
-            endpoint,
-            backend,
-            ..HandoffChunk::default()
-        };
-
-        let mut nodes = self.target.nodes();
+        let mut nodes = self.nodes(pending.members);
         nodes.retain(|node| !self.unreachable.contains(node));
-        // Rendezvous hashing spreads the queues, and resumes each on the node that has its start.
-        // Queues with the same series stay together, where ordering them needs no gossip.
-        let first_name =
-            QueueKey::parse(name).map(|(_, key)| key.queue_name(destination, QueueLocation::First));
-        let seed = xxh3_64_with_seed(first_name.as_deref().unwrap_or(name).as_bytes(), identity);
-        nodes.sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), seed));
+        let subject = (pending.destination.clone(), pending.has_dead_letters());
+        let offer = destination.header(name, origin, false);
+        self.placement
+            .offer(self.target, &nodes, subject, offer)
+            .await;
+        self.placement.sort(self.target, &mut nodes, group);
 
-        let mut last_error = TransferError::NoNode;
+        let mut failures = BTreeMap::new();
         for node in nodes {
-            match self.transfer_to(&node, &queue, &header).await {
-                Ok(()) => return Ok(()),
-                Err(error) => last_error = error,
+            if let Some(refusal) = self.placement.refusal(&node) {
+                failures.insert(refusal.to_owned(), node);
+                continue;
+            }
+            match self.transfer_to(&node, &queue, &destination, origin).await {
+                Ok(()) => {
+                    self.placement.assign(group, &node);
+                    return Ok(());
+                }
+                Err(TransferError::Node { node, message }) => {
+                    failures.insert(message, node);
+                }
+                Err(error) => return Err(error),
             }
         }
-        Err(last_error)
+        if failures.is_empty() {
+            return Err(TransferError::NoNode);
+        }
+        Err(TransferError::Nodes(failures))
     }
 
     async fn transfer_to(
         &mut self,
         node: &str,
         queue: &wal::Queue,
-        header: &HandoffChunk,
+        destination: &LeavingDestination,
+        origin: u64,
     ) -> Result<(), TransferError> {
+        let is_earlier_release = self.target.is_earlier_release(node);
+        let header = destination.header(queue.name(), origin, is_earlier_release);
         let mut reader = queue.reader()?;
         let mut start = None;
         while !self.is_past_cutoff() {
@@ -300,40 +414,63 @@ impl<'a> HandoffSource<'a> {
                 return Ok(());
             };
             let start = *start.get_or_insert(unix_milliseconds(first.record.accepted_at));
-            let encode = |entry: &wal::Entry| self.encode(entry, header, start);
+            let records = prepare(&entries, queue, destination, is_earlier_release).await?;
+
+            let encoded = entries.iter().zip(&records).filter_map(|(entry, record)| {
+                Some(self.encode(entry, record.as_ref()?, &header, start))
+            });
             let chunk = HandoffChunk {
-                records: entries.iter().map(encode).collect(),
+                records: encoded.collect(),
                 ..header.clone()
             };
             self.send(node, chunk.into_bytes()).await?;
-            for entry in entries {
-                queue.ack(entry.position, wal::Outcome::Dropped { reason: HANDED_OFF });
-                self.summary.records += 1;
-                self.summary.items += entry.record.items;
-                self.summary.bytes += entry.record.payload.len() as u64;
+            for (entry, record) in entries.iter().zip(&records) {
+                self.acknowledge(queue, entry, record.as_ref());
             }
             self.sync().await?;
         }
         Ok(())
     }
 
+    /// `sent` is the form in which the entry was handed off, unless rules have dropped all of it.
+    fn acknowledge(&mut self, queue: &wal::Queue, entry: &wal::Entry, sent: Option<&wal::Record>) {
+        let items = sent.map_or(0, |record| record.items);
+        let dropped = [
+            (HANDED_OFF, items),
+            (RELABELLED, entry.record.items - items),
+        ];
+        let outcome = match dropped {
+            [_, (_, 0)] => wal::Outcome::Dropped { reason: HANDED_OFF },
+            _ => wal::Outcome::Mixed { dropped: &dropped },
+        };
+        queue.ack(entry.position, outcome);
+        self.summary.records += 1;
+        self.summary.items += items;
+        self.summary.bytes += sent.map_or(0, |record| record.payload.len() as u64);
+    }
+
     /// Records of the queue from before `start` may be on another node than this record.
-    fn encode(&self, entry: &wal::Entry, header: &HandoffChunk, start: u64) -> HandoffRecord {
-        let stored = &entry.record;
-        let accepted = unix_milliseconds(stored.accepted_at);
+    fn encode(
+        &self,
+        entry: &wal::Entry,
+        prepared: &wal::Record,
+        header: &HandoffChunk,
+        start: u64,
+    ) -> HandoffRecord {
+        let accepted = unix_milliseconds(entry.record.accepted_at);
         let handover = self.handovers.at_or_before(accepted).unwrap_or_default();
         // The position alone would repeat in a copy of the volume, with other data.
         let position = [entry.position.sequence(), accepted].map(u64::to_le_bytes);
         let seed = xxh3_64_with_seed(position.as_flattened(), header.origin);
         HandoffRecord {
-            id: xxh3_64_with_seed(&stored.payload, seed),
-            payload: stored.payload.clone(),
+            id: xxh3_64_with_seed(&entry.record.payload, seed),
+            payload: prepared.payload.clone(),
             attributes: record::attributes_for_transfer(
-                stored,
+                prepared,
                 QueueLocation::from_queue_name(&header.queue),
                 start.max(handover),
             ),
-            items: stored.items,
+            items: prepared.items,
             accepted_milliseconds: accepted,
         }
     }
@@ -343,7 +480,7 @@ impl<'a> HandoffSource<'a> {
         let message = loop {
             let start = Instant::now();
             match self.target.send(node, chunk.clone()).await {
-                Ok(()) => return Ok(()),
+                Ok(_) => return Ok(()),
                 Err(PeerError::Refused(refusal)) if deadline.is_none() => {
                     break refusal.to_string();
                 }
@@ -371,6 +508,41 @@ impl<'a> HandoffSource<'a> {
         let synced = wal::spawn_blocking(move || wal.sync_progress()).await;
         synced.unwrap_or(Err(wal::Error::Closed))
     }
+}
+
+/// The form in which each entry is handed off. It is `None` if the destination's [`rules`] drop all of it.
+async fn prepare(
+    entries: &[wal::Entry],
+    queue: &wal::Queue,
+    destination: &LeavingDestination,
+    is_for_earlier_release: bool,
+) -> Result<Vec<Option<wal::Record>>, wal::Error> {
+    let mut records: Vec<_> = entries
+        .iter()
+        .map(|entry| Some(entry.record.clone()))
+        .collect();
+    // A dead letter shows what the backend has rejected.
+    if let Some(own) = destination.rules.clone()
+        && dead_letters_of(queue.name()).is_none()
+    {
+        let bytes = entries.iter().map(|entry| entry.record.payload.len()).sum();
+        let relabel = move || {
+            let relabelled = records
+                .into_iter()
+                .map(|record| rules::apply_missing(record?, &*own));
+            relabelled.collect::<Vec<_>>()
+        };
+        records = offload(bytes, relabel)
+            .await
+            .map_err(|_| wal::Error::Closed)?;
+    }
+    if is_for_earlier_release {
+        records
+            .iter_mut()
+            .flatten()
+            .for_each(rules::exempt_from_all);
+    }
+    Ok(records)
 }
 
 /// Reads the next chunk. Its bounds do not depend on timing, so a resumed handoff repeats them.

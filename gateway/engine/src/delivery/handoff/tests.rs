@@ -1,5 +1,8 @@
 //! Handoffs between real WALs, with faults between them.
 
+mod identity;
+mod placement;
+
 use std::{
     path::Path,
     sync::{
@@ -11,19 +14,24 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, source::CHUNK_RECORDS};
+use super::{
+    HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, OfferResponse,
+    source::CHUNK_RECORDS, wire::HandoffChunk,
+};
 use crate::{
     batch::{MemoryBudget, QueueKey, Refusal},
     cluster::{HandoverTimes, PeerError},
-    delivery::{EndpointIdentity, EndpointSet, QueueName, record},
+    delivery::{BackendAddress, EndpointIdentity, EndpointSet, QueueName, record},
     services::Services,
     telemetry::LogHandle,
 };
 
 const EXPORTER: &str = "prometheus.remote_write.out";
 const QUEUE: &str = "prometheus.remote_write.out/metrics/team";
+const OFFER: usize = usize::MAX;
 const CHUNK: u64 = CHUNK_RECORDS as u64;
 
 struct TestNode {
@@ -90,6 +98,19 @@ impl TestNode {
         let source = HandoffSource::new(self.services.wal(), HandoverTimes::default(), target);
         source.run(Duration::MAX).await
     }
+
+    fn set_address(&self, address: BackendAddress) {
+        self.services
+            .queues()
+            .set_address(EXPORTER.into(), address, true);
+    }
+
+    /// Hands off as a running node, which knows its configuration.
+    async fn leave(&self, purpose: HandoffPurpose, target: &FaultyTarget) -> HandoffSummary {
+        let source = HandoffSource::new(self.services.wal(), HandoverTimes::default(), target);
+        let handoff = source.of_node(&self.services, purpose).run(Duration::MAX);
+        run_paused(self, target, handoff).await
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -105,10 +126,14 @@ enum Fault {
 struct FaultyTarget {
     inboxes: Vec<HandoffInbox>,
     wals: Vec<wal::Wal>,
-    /// The fault for the index of a node and the number of a request.
+    /// The fault for the index of a node and the number of a request. Offers have the number [`OFFER`].
     fault: fn(usize, usize) -> Fault,
     requests: AtomicUsize,
     hanging: Notify,
+    /// The indexes of the nodes that count as an earlier release.
+    earlier: Vec<usize>,
+    /// The chunks with records that were sent.
+    chunks: Mutex<Vec<HandoffChunk>>,
 }
 
 fn faulty_target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> FaultyTarget {
@@ -121,6 +146,8 @@ fn faulty_target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> Fault
         fault,
         requests: AtomicUsize::new(0),
         hanging: Notify::new(),
+        earlier: Vec::new(),
+        chunks: Mutex::default(),
     }
 }
 
@@ -131,20 +158,36 @@ impl HandoffTarget for FaultyTarget {
             .collect()
     }
 
-    fn send<'a>(&'a self, node: &'a str, chunk: Bytes) -> BoxFuture<'a, Result<(), PeerError>> {
+    fn is_earlier_release(&self, node: &str) -> bool {
+        self.earlier.contains(&node.parse().unwrap())
+    }
+
+    fn send<'a>(
+        &'a self,
+        node: &'a str,
+        chunk: Bytes,
+    ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>> {
         let refused = |message: String| PeerError::Refused(Refusal::unavailable("test", message));
         Box::pin(async move {
             let index: usize = node.parse().unwrap();
-            let fault = (self.fault)(index, self.requests.fetch_add(1, Ordering::Relaxed));
+            let decoded = HandoffChunk::from_bytes(chunk.clone()).unwrap();
+            let number = if decoded.is_offer {
+                OFFER
+            } else {
+                self.chunks.lock().push(decoded);
+                self.requests.fetch_add(1, Ordering::Relaxed)
+            };
+            let fault = (self.fault)(index, number);
+            let mut response = None;
             if !matches!(fault, Fault::Refuse | Fault::Unreachable) {
                 let stored = self.inboxes[index].receive(chunk).await;
-                stored.map_err(|error| refused(error.to_string()))?;
+                response = stored.map_err(|error| refused(error.to_string()))?;
             }
             match fault {
-                Fault::None => Ok(()),
+                Fault::None => Ok(response),
                 Fault::RespondSlowly => {
                     tokio::time::sleep(Duration::from_millis(1500)).await;
-                    Ok(())
+                    Ok(response)
                 }
                 Fault::Refuse => Err(refused("refused".to_owned())),
                 Fault::Unreachable | Fault::LoseResponse => {
@@ -167,14 +210,22 @@ async fn hand_off_paused(source: &TestNode, target: &FaultyTarget) -> HandoffSum
     hand_off_within(source, target, Duration::MAX).await
 }
 
-/// Runs a handoff on the paused clock. The clock advances in small steps and stops while a WAL is
-/// busy, so that timeouts do not depend on the load of the host.
 async fn hand_off_within(
     source: &TestNode,
     target: &FaultyTarget,
     limit: Duration,
 ) -> HandoffSummary {
     let handoff = HandoffSource::new(source.services.wal(), HandoverTimes::default(), target);
+    run_paused(source, target, handoff.run(limit)).await
+}
+
+/// Runs a handoff on the paused clock. The clock advances in small steps and stops while a WAL is
+/// busy, so that timeouts do not depend on the load of the host.
+async fn run_paused(
+    source: &TestNode,
+    target: &FaultyTarget,
+    handoff: BoxFuture<'_, HandoffSummary>,
+) -> HandoffSummary {
     tokio::time::pause();
     let tick = async {
         loop {
@@ -186,10 +237,12 @@ async fn hand_off_within(
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::select! {
-        summary = handoff.run(limit) => summary,
+    let summary = tokio::select! {
+        summary = handoff => summary,
         () = tick => unreachable!(),
-    }
+    };
+    tokio::time::resume();
+    summary
 }
 
 #[tokio::test]
@@ -385,21 +438,16 @@ async fn shutdown_moves_a_queue_only_to_a_node_with_the_same_backend() {
         (&other_table, "http://a/?password=old", "audit"),
         (&same, "http://a/?password=new", "logs"),
     ] {
-        let address = crate::delivery::BackendAddress {
-            urls: vec![url.parse().unwrap()],
-            names: vec![table.to_owned()],
-        };
-        node.services.queues().set_address(EXPORTER.into(), address);
+        node.set_address(BackendAddress::new(
+            [url.parse().unwrap()],
+            vec![table.to_owned()],
+        ));
     }
     source.fill(QUEUE, 5).await;
 
     for (peer, expected) in [(&other, 0), (&other_table, 0), (&same, 5)] {
         let target = faulty_target(&[peer], |_, _| Fault::None);
-        let handoff = HandoffSource::new(source.services.wal(), HandoverTimes::default(), &target);
-        handoff
-            .at_shutdown_of(&source.services)
-            .run(Duration::MAX)
-            .await;
+        source.leave(HandoffPurpose::Shutdown, &target).await;
         assert_eq!(peer.records(EXPORTER).len(), expected);
         assert_eq!(source.records(EXPORTER).len(), 5 - expected);
     }
@@ -410,7 +458,10 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     const LOGS: &str = "loki.write.out/logs/team";
     let directory = tempfile::tempdir().unwrap();
     let [node] = open_nodes(directory.path());
-    let moves = |queue: &str| super::eligibility::may_move(&node.services, queue);
+    let moves = |queue: &str| {
+        super::eligibility::eligible_members(&node.services, HandoffPurpose::Shutdown, queue)
+            .is_some()
+    };
     assert!(moves(QUEUE) && moves(LOGS));
     for exporter in [
         "m.x/otelcol.exporter.file.out",
@@ -418,18 +469,67 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     ] {
         node.services
             .queues()
-            .set_address(exporter.into(), Default::default());
+            .set_address(exporter.into(), BackendAddress::default(), true);
         assert!(!moves(&format!("{exporter}/traces/team")));
     }
     assert!(!moves("dead-letters/@team/loki.write.out"));
 
-    let ids = [Arc::from("m.x/loki.source.file.pods")];
-    node.services
-        .configured()
-        .replace(&Arc::default(), ids.into());
-    assert!(moves(QUEUE) && !moves(LOGS));
-
     node.services.ledger().restore_pauses(directory.path());
     node.services.ledger().pause(EXPORTER).unwrap();
     assert!(!moves(QUEUE));
+}
+
+#[tokio::test]
+async fn host_logs_move_only_to_a_member_of_the_current_release() {
+    const LOGS: &str = "prometheus.remote_write.out/logs/team";
+    let directory = tempfile::tempdir().unwrap();
+    let [source, earlier, current] = open_nodes(directory.path());
+    let ids = [Arc::from("m.x/loki.source.file.pods")];
+    source
+        .services
+        .configured()
+        .replace(&Arc::default(), ids.into());
+    source.fill(QUEUE, 1).await;
+    source.fill(LOGS, 2).await;
+
+    for (nodes, expected) in [(&[&earlier][..], [1, 0]), (&[&earlier, &current], [1, 2])] {
+        let mut target = faulty_target(nodes, |_, _| Fault::None);
+        target.earlier = vec![0];
+        let summary = source.leave(HandoffPurpose::Shutdown, &target).await;
+        assert!(summary.errors.is_empty(), "{summary:?}");
+        assert_eq!(
+            [&earlier, &current].map(|node| node.records(EXPORTER).len()),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn restart_moves_only_ordered_metrics_and_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let [node] = open_nodes(directory.path());
+    let address = BackendAddress::from_urls(["http://a".parse().unwrap()]);
+    node.services
+        .queues()
+        .set_address("otelcol.exporter.otlp.unordered".into(), address, false);
+
+    for (queue, expected) in [
+        (QUEUE, true),
+        ("otelcol.exporter.otlp.x/metrics/", true),
+        ("prometheus.aggregate.x/metrics/", true),
+        ("otelcol.processor.tail_sampling.x/traces/", true),
+        ("otelcol.exporter.otlp.unordered/metrics/", false),
+        ("otelcol.exporter.otlp.x/logs/", false),
+        ("otelcol.exporter.otlp.x/traces/", false),
+        ("pyroscope.write.x/profiles/", false),
+        ("loki.write.x/logs/", false),
+        ("loki.process.x/logs/", false),
+        ("dead-letters/prometheus.remote_write.out", false),
+    ] {
+        let moves = |purpose| {
+            super::eligibility::eligible_members(&node.services, purpose, queue).is_some()
+        };
+        assert_eq!(moves(HandoffPurpose::Restart), expected, "{queue}");
+        assert!(moves(HandoffPurpose::Decommission), "{queue}");
+    }
 }

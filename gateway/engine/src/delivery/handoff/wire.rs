@@ -4,8 +4,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
-use crate::batch::{QueueKey, Tenant, parse_dead_letters_name};
+use crate::{
+    batch::{QueueKey, Tenant, parse_dead_letters_name},
+    services::AddressDigest,
+};
 
 /// The name of the peer handler. A version without handoffs refuses requests for it.
 pub(super) const HANDLER: &str = "queue-handoff";
@@ -23,9 +27,19 @@ pub(super) struct HandoffChunk {
     pub(super) endpoint: Option<EndpointReference>,
     #[prost(message, repeated, tag = "4")]
     pub(super) records: Vec<HandoffRecord>,
-    /// If set, the receiver refuses the chunk unless its backend has the same fingerprint.
+    /// If set, the receiver refuses the chunk unless its backend has the same fingerprint. Since version
+    /// 0.3, `address` takes precedence.
     #[prost(fixed64, optional, tag = "5")]
     pub(super) backend: Option<u64>,
+    /// If set, the receiver refuses the chunk unless its destination has the same tenant and user.
+    #[prost(message, optional, tag = "6")]
+    pub(super) address: Option<AddressDigest>,
+    /// Whether the rest of `address` must be the same too.
+    #[prost(bool, tag = "7")]
+    pub(super) requires_same_address: bool,
+    /// Whether the chunk has no records, and requests an [`OfferResponse`].
+    #[prost(bool, tag = "8")]
+    pub(super) is_offer: bool,
     /// Replaces `queue` for a local tenant. A version without local tenants then refuses the chunk,
     /// instead of sending the tenant's name to backends.
     #[prost(string, optional, tag = "15")]
@@ -51,6 +65,15 @@ impl HandoffChunk {
         }
         Ok(chunk)
     }
+}
+
+/// The response of a member that would accept a queue. It is sent as JSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct OfferResponse {
+    pub(super) has_same_address: bool,
+    /// How much more data of the destination it would accept.
+    pub(super) spare_bytes: u64,
 }
 
 /// Identifies an endpoint across nodes. Its queue name does not, because that depends on the
@@ -81,6 +104,13 @@ pub(super) struct HandoffRecord {
 }
 
 impl HandoffRecord {
+    /// An upper bound of the bytes that the WAL adds to each record.
+    pub(super) const OVERHEAD_BYTES: u64 = 128;
+
+    pub(super) fn stored_bytes(&self) -> u64 {
+        (self.payload.len() + self.attributes.len()) as u64 + Self::OVERHEAD_BYTES
+    }
+
     pub(super) fn to_record(&self) -> wal::Record {
         wal::Record {
             payload: self.payload.clone(),

@@ -40,6 +40,11 @@ pub(crate) fn stable_url(url: &str) -> String {
     without_parameters(&without_passwords(url), authenticates)
 }
 
+/// Hides passwords and all credential parameters, but not the path, which selects the backend.
+pub(crate) fn without_credentials(url: &str) -> String {
+    without_parameters(&without_passwords(url), is_secret_parameter)
+}
+
 pub(super) fn is_word_end(character: char) -> bool {
     "\"'`<> \n".contains(character)
 }

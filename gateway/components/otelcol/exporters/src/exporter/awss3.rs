@@ -376,8 +376,21 @@ impl S3Backend {
 
 impl Destination for S3Backend {
     fn address(&self) -> BackendAddress {
+        let uploader = &self.arguments.s3_uploader;
+        let attributes = &self.arguments.resource_attrs_to_s3;
         self.archive
-            .address(&self.arguments.s3_uploader.s3_base_prefix)
+            .address(&uploader.s3_base_prefix)
+            .with_storage([
+                (
+                    "s3_bucket of resource_attrs_to_s3",
+                    attributes.s3_bucket.as_str(),
+                ),
+                ("s3_prefix of resource_attrs_to_s3", &attributes.s3_prefix),
+                ("acl", &uploader.acl),
+                ("storage_class", &uploader.storage_class),
+                ("compression", uploader.compression.codec_and_extension().1),
+                ("marshaler", self.arguments.marshaler.format.extension()),
+            ])
     }
 
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {

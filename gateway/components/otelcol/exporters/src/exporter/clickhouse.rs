@@ -190,7 +190,8 @@ impl ClickhouseStore {
 impl RecordStore for ClickhouseStore {
     fn address(&self) -> BackendAddress {
         let tables = SignalTable::ALL.map(|table| self.schema.name(table, ""));
-        self.client.address(tables.into())
+        let address = self.client.address(tables.into());
+        address.with_storage([("cluster_name", &self.schema.cluster_name)])
     }
 
     /// The first byte of a record identifies its table.

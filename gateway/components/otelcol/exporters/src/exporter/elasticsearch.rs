@@ -339,6 +339,18 @@ impl Arguments {
 }
 
 impl DocumentMapping for Arguments {
+    fn storage_settings(&self) -> Vec<(&'static str, String)> {
+        let format = &self.logstash_format;
+        let suffix = format
+            .enabled
+            .then(|| format!("{}{}", format.prefix_separator, format.date_format));
+        vec![
+            ("logstash_format", suffix.unwrap_or_default()),
+            ("logs_dynamic_id", self.logs_dynamic_id.to_string()),
+            ("mapping", format!("{:?}", self.mapping.mode)),
+        ]
+    }
+
     fn index_settings(&self) -> Vec<String> {
         vec![
             self.logs_index.clone(),

@@ -26,7 +26,7 @@ use async_trait::async_trait;
 use data_encoding::BASE64;
 use engine::{
     batch::MergeSettings,
-    delivery::{DeliveryVerdict, RetryCause},
+    delivery::{BackendAddress, DeliveryVerdict, RetryCause},
     graph::{ComponentContext, ComponentError},
     net::{
         dial::{DialSettings, Dialer},
@@ -50,7 +50,9 @@ use crate::{
     keyed::{self, KeyedGroup},
     outcomes::AttemptOutcomes,
     queued::{DeliveryBlocks, ExporterArguments},
-    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    records::{
+        EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter, address_of_servers,
+    },
     tenant::enforce_tenant,
     value::to_json,
 };
@@ -210,6 +212,10 @@ impl ForwardStore {
 
 #[async_trait]
 impl RecordStore for ForwardStore {
+    fn address(&self) -> BackendAddress {
+        address_of_servers(&self.urls).with_storage([("tag", &self.arguments.tag)])
+    }
+
     fn url(&self) -> Option<&Uri> {
         self.urls.first()
     }

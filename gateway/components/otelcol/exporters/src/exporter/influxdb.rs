@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use engine::{
-    delivery::DeliveryVerdict,
+    delivery::{AddressScope, BackendAddress, DeliveryVerdict},
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::request::parse_url;
@@ -169,6 +169,7 @@ impl ExporterArguments for Arguments {
         let tenant = std::slice::from_ref(&self.delivery.tenant_attribute);
         let store = InfluxStore {
             client,
+            org: self.org.clone(),
             metrics_schema: self.metrics_schema,
             log_dimensions: [self.log_record_dimensions.as_slice(), tenant].concat(),
             span_dimensions: [self.span_dimensions.as_slice(), tenant].concat(),
@@ -183,6 +184,7 @@ impl ExporterArguments for Arguments {
 
 pub(crate) struct InfluxStore {
     client: PostClient,
+    org: String,
     metrics_schema: MetricsSchema,
     log_dimensions: Vec<String>,
     span_dimensions: Vec<String>,
@@ -191,6 +193,16 @@ pub(crate) struct InfluxStore {
 
 #[async_trait]
 impl RecordStore for InfluxStore {
+    fn address(&self) -> BackendAddress {
+        let mut address = self.client.address(Vec::new());
+        address.set(AddressScope::Tenant, "org", &self.org);
+        address.with_storage([
+            ("metrics_schema", format!("{:?}", self.metrics_schema)),
+            ("log_record_dimensions", self.log_dimensions.join(",")),
+            ("span_dimensions", self.span_dimensions.join(",")),
+        ])
+    }
+
     fn url(&self) -> Option<&http::Uri> {
         self.client.first_url()
     }

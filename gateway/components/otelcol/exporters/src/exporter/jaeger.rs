@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, offload},
-    delivery::{DeliveryVerdict, Destination, classify},
+    delivery::{BackendAddress, DeliveryVerdict, Destination, classify},
     graph::{ComponentContext, ComponentError},
     net::grpc_client::CallError,
 };
@@ -95,6 +95,10 @@ pub(crate) struct JaegerStore {
 
 #[async_trait]
 impl RecordStore for JaegerStore {
+    fn address(&self) -> BackendAddress {
+        self.client.address_at(self.url().cloned())
+    }
+
     fn url(&self) -> Option<&http::Uri> {
         self.client.url(Signal::Traces.into())
     }

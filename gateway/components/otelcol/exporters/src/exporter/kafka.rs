@@ -19,10 +19,11 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use engine::{
     batch::{Codec, Consumer, MemoryBudget, offload},
     delivery::{
-        BackendAddress, DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender,
-        RetryCause, SendFuture, admit,
+        AddressScope, BackendAddress, DeliverySettings, DeliveryVerdict, Destination,
+        ExportRequest, QueueSender, RetryCause, SendFuture, admit,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
+    net::tenant::TENANT_HEADER,
 };
 use kafka::{
     ErrorCode, IDLE_TIMEOUT, KafkaError,
@@ -508,7 +509,7 @@ impl graph::Component for Component {
         }
 
         let cluster = KafkaDestination {
-            address: backend_address(&arguments.brokers, &routes),
+            address: backend_address(&arguments, &routes),
             writer: arguments.writer()?,
             budget: ctx.services().memory().clone(),
             has_retry_limit: !arguments.retry_on_failure.max_elapsed_time.is_zero(),
@@ -568,8 +569,8 @@ impl graph::Component for Component {
     }
 }
 
-fn backend_address(brokers: &[String], routes: &[SignalRoute]) -> BackendAddress {
-    let mut brokers = add_default_ports(brokers);
+fn backend_address(arguments: &Arguments, routes: &[SignalRoute]) -> BackendAddress {
+    let mut brokers = add_default_ports(&arguments.brokers);
     brokers.sort();
     let urls: Result<Vec<http::Uri>, _> = brokers.iter().map(|broker| broker.parse()).collect();
     let topics = routes.iter().flat_map(|route| {
@@ -579,11 +580,43 @@ fn backend_address(brokers: &[String], routes: &[SignalRoute]) -> BackendAddress
             &route.topic_from_metadata,
         ]
     });
-    BackendAddress {
-        // A broker that cannot be parsed may be local, so the queues then stay on this node.
-        urls: urls.unwrap_or_default(),
-        names: topics.cloned().collect(),
+    // A broker that cannot be parsed may be local, so the queues then stay on this node.
+    let mut address = BackendAddress::new(urls.unwrap_or_default(), topics.cloned().collect());
+
+    for header in &arguments.record_header {
+        let value = header.value.as_ref().map_or("", Secret::expose);
+        address.set_header(&header.name, value.as_bytes());
     }
+    let mut forwarded = arguments.include_metadata_keys.clone();
+    forwarded.sort();
+    let has_tenant = |key: &String| key.eq_ignore_ascii_case(TENANT_HEADER.as_str());
+    if forwarded.iter().any(has_tenant) {
+        address.set(
+            AddressScope::Tenant,
+            "include_metadata_keys",
+            TENANT_HEADER.as_str(),
+        );
+    }
+    address.set_user(arguments.authentication.username().unwrap_or_default());
+
+    let per_signal = |describe: fn(&SignalRoute) -> String| {
+        routes.iter().map(describe).collect::<Vec<_>>().join(",")
+    };
+    address.with_storage([
+        (
+            "encoding",
+            per_signal(|route| format!("{:?}", route.encoding)),
+        ),
+        (
+            "the message key",
+            per_signal(|route| format!("{:?} {}", route.partition, route.key_from_metadata)),
+        ),
+        (
+            "record_partitioner",
+            format!("{:?}", arguments.record_partitioner.partitioner()),
+        ),
+        ("include_metadata_keys", forwarded.join(",")),
+    ])
 }
 
 /// The Kafka cluster as a delivery destination.
@@ -685,13 +718,11 @@ mod tests {
         let address = |brokers: &str, topic: &str| {
             let text = format!("brokers = [{brokers}]\ntopic = {topic:?}");
             let arguments = decode::<Arguments>(&text).unwrap();
-            backend_address(
-                &arguments.brokers,
-                &[arguments.route(Signal::Logs).unwrap()],
-            )
+            let address = backend_address(&arguments, &[arguments.route(Signal::Logs).unwrap()]);
+            assert_eq!(address.urls.len(), 2);
+            address.digest(None)
         };
         let first = address(r#""a", "[::1]:1""#, "logs");
-        assert_eq!(first.urls.len(), 2);
         assert_eq!(first, address(r#""[::1]:1", "a:9092""#, "logs"));
         assert_ne!(first, address(r#""b", "[::1]:1""#, "logs"));
         assert_ne!(first, address(r#""a", "[::1]:1""#, "audit"));

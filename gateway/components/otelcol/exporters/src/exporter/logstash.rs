@@ -25,7 +25,7 @@ use std::{
 use async_trait::async_trait;
 use engine::{
     batch::{Codec, MergeSettings, offload},
-    delivery::{DeliveryVerdict, RetryCause},
+    delivery::{BackendAddress, DeliveryVerdict, RetryCause},
     graph::{ComponentContext, ComponentError},
     net::{
         dial::{DialSettings, Dialer},
@@ -48,7 +48,9 @@ use crate::{
     keyed,
     outcomes::{AttemptOutcomes, busy},
     queued::{DeliveryBlocks, ExporterArguments},
-    records::{EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter},
+    records::{
+        EncodeError, RecordBackend, RecordChunk, RecordStore, RecordWriter, address_of_servers,
+    },
     tenant::enforce_tenant,
     value::{format_rfc3339, to_json},
 };
@@ -193,6 +195,10 @@ fn encode_u32(value: usize) -> [u8; 4] {
 
 #[async_trait]
 impl RecordStore for LogstashStore {
+    fn address(&self) -> BackendAddress {
+        address_of_servers(&self.urls)
+    }
+
     fn url(&self) -> Option<&Uri> {
         self.urls.first()
     }

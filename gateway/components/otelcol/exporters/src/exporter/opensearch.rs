@@ -105,6 +105,21 @@ pub(crate) struct OpenSearchMapping {
 }
 
 impl DocumentMapping for OpenSearchMapping {
+    fn storage_settings(&self) -> Vec<(&'static str, String)> {
+        let arguments = &self.arguments;
+        vec![
+            (
+                "logs_index_time_format",
+                arguments.logs_index_time_format.clone(),
+            ),
+            (
+                "traces_index_time_format",
+                arguments.traces_index_time_format.clone(),
+            ),
+            ("mapping", format!("{:?}", arguments.mapping.mode)),
+        ]
+    }
+
     fn index_settings(&self) -> Vec<String> {
         let arguments = &self.arguments;
         vec![

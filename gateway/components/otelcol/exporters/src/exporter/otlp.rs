@@ -21,8 +21,8 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Consumer, RequestMetadata, Signal},
     delivery::{
-        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, SendFuture,
-        Uplink, UplinkResponse, admit, classify,
+        BackendAddress, DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender,
+        SendFuture, Uplink, UplinkResponse, admit, classify,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, TenantRole},
     net::{
@@ -45,6 +45,8 @@ use otelcol_shared::{
 };
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
+
+use crate::http_client::with_account;
 
 /// The arguments of `otelcol.exporter.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -241,6 +243,8 @@ pub struct GrpcBackend {
     channel: GrpcChannel,
     url: Uri,
     has_endpoint: bool,
+    /// The configured `:authority`, by which a proxy can select the backend.
+    authority: String,
     tls: Option<Arc<ClientTls>>,
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
@@ -343,6 +347,7 @@ impl GrpcBackend {
         Ok(Self {
             durations: None,
             has_endpoint: !endpoint.is_empty(),
+            authority: client.authority.clone(),
             url: settings.destination.clone(),
             tls: settings.dial.tls.clone(),
             channel: GrpcChannel::new(settings, authority, client.wait_for_ready),
@@ -434,6 +439,13 @@ impl GrpcBackend {
         Ok(result)
     }
 
+    /// The address of the backend with this client's tenant and user.
+    pub(crate) fn address_at(&self, urls: impl IntoIterator<Item = Uri>) -> BackendAddress {
+        let address =
+            BackendAddress::from_urls(urls).with_storage([("authority", &self.authority)]);
+        with_account(address, [], &self.headers, self.auth.as_deref())
+    }
+
     fn report_rejection(&self, error: Option<&CallError>) {
         if let (Some(auth), Some(CallError::Status(status))) = (&self.auth, error)
             && status.code() == tonic::Code::Unauthenticated
@@ -444,6 +456,10 @@ impl GrpcBackend {
 }
 
 impl Destination for GrpcBackend {
+    fn address(&self) -> BackendAddress {
+        self.address_at(Signal::ALL.map(|_| self.url.clone()))
+    }
+
     fn url(&self, _: Signal) -> Option<&Uri> {
         Some(&self.url)
     }

@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, path::PathBuf, pin::pin, sync::Arc, time::Durat
 use engine::{
     batch::{Codec, Consumer, OtlpFrame, Signal, offload},
     delivery::{
-        DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
-        SendFuture, Uplink, UplinkResponse, admit, classify,
+        BackendAddress, DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender,
+        RetryCause, SendFuture, Uplink, UplinkResponse, admit, classify,
     },
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, ErrorContext, TenantRole},
     net::{
@@ -46,6 +46,8 @@ use otelcol_shared::{
 use support::blocks::{http_client, user};
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
+
+use crate::http_client::with_account;
 
 /// The arguments of `otelcol.exporter.otlphttp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -391,6 +393,11 @@ impl OtlpHttpBackend {
 }
 
 impl Destination for OtlpHttpBackend {
+    fn address(&self) -> BackendAddress {
+        let address = BackendAddress::from_urls(self.urls.iter().flatten().cloned());
+        with_account(address, &self.users, &self.headers, self.auth.as_deref())
+    }
+
     fn url(&self, signal: Signal) -> Option<&Uri> {
         self.urls[signal as usize].as_ref().ok()
     }

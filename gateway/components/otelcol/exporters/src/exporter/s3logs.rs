@@ -27,7 +27,7 @@ use cloud::sigv4::Sigv4;
 use data_encoding::BASE64;
 use engine::{
     batch::{MergeSettings, offload},
-    delivery::{BackendAddress, DeliveryVerdict, ExportRequest},
+    delivery::{AddressScope, BackendAddress, DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
     net::client::BackendResponse,
 };
@@ -337,7 +337,16 @@ impl S3LogStore {
 #[async_trait]
 impl RecordStore for S3LogStore {
     fn address(&self) -> BackendAddress {
-        self.archive.address(&self.arguments.lines.path)
+        let arguments = &self.arguments;
+        let mut address = self.archive.address(&arguments.lines.path);
+        address.set(AddressScope::User, "role_arn", &arguments.role_arn);
+        address
+            .with_storage(arguments.lines.storage_settings())
+            .with_storage([
+                ("acl", &arguments.acl),
+                ("content_type", &arguments.content_type),
+                ("storage_class", &arguments.storage_class),
+            ])
     }
 
     fn encode(

@@ -37,7 +37,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
-    delivery::{DeliveryVerdict, ExportRequest},
+    delivery::{BackendAddress, DeliveryVerdict, ExportRequest},
     graph::{ComponentContext, ComponentError},
 };
 use http::StatusCode;
@@ -247,6 +247,36 @@ fn size_limit(bytes: u64) -> usize {
 
 #[async_trait]
 impl RecordStore for SplunkStore {
+    fn address(&self) -> BackendAddress {
+        let splunk = &self.arguments.splunk;
+        let attributes = &self.arguments.otel_attrs_to_hec_metadata;
+        let fields = &splunk.otel_to_hec_fields;
+        self.client
+            .address(Vec::new())
+            .with_storage([
+                ("index", &splunk.index),
+                ("source", &splunk.source),
+                ("sourcetype", &splunk.sourcetype),
+                ("host of otel_attrs_to_hec_metadata", &attributes.host),
+                ("index of otel_attrs_to_hec_metadata", &attributes.index),
+                ("source of otel_attrs_to_hec_metadata", &attributes.source),
+                (
+                    "sourcetype of otel_attrs_to_hec_metadata",
+                    &attributes.sourcetype,
+                ),
+                ("severity_number", &fields.severity_number),
+                ("severity_text", &fields.severity_text),
+            ])
+            .with_storage([
+                ("export_raw", splunk.export_raw.to_string()),
+                ("log_data_enabled", splunk.log_data_enabled.to_string()),
+                (
+                    "profiling_data_enabled",
+                    splunk.profiling_data_enabled.to_string(),
+                ),
+            ])
+    }
+
     fn url(&self) -> Option<&http::Uri> {
         self.client.first_url()
     }

@@ -216,10 +216,9 @@ impl SyslogStore {
 #[async_trait]
 impl RecordStore for SyslogStore {
     fn address(&self) -> BackendAddress {
-        BackendAddress {
-            urls: vec![self.url.clone()],
-            names: vec![format!("{:?}", self.arguments.network)],
-        }
+        let network = format!("{:?}", self.arguments.network);
+        BackendAddress::new([self.url.clone()], vec![network])
+            .with_storage([("protocol", format!("{:?}", self.arguments.protocol))])
     }
 
     fn url(&self) -> Option<&Uri> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use engine::{
-    delivery::DeliveryVerdict,
+    delivery::{BackendAddress, DeliveryVerdict},
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::request::parse_url;
@@ -98,6 +98,11 @@ pub(crate) struct ZipkinStore {
 
 #[async_trait]
 impl RecordStore for ZipkinStore {
+    fn address(&self) -> BackendAddress {
+        let address = self.client.address(Vec::new());
+        address.with_storage([("default_service_name", &self.default_service)])
+    }
+
     fn url(&self) -> Option<&http::Uri> {
         self.client.first_url()
     }

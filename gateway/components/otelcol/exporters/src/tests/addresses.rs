@@ -1,4 +1,4 @@
-//! The addresses that nodes compare before a default handoff.
+//! The addresses that nodes compare before a handoff.
 
 use engine::delivery::Destination;
 
@@ -13,8 +13,9 @@ const CLIENT: &str = "client { endpoint = \"http://me:sesame@127.0.0.1:1/one\" }
 /// Checks that the address depends on each `one` in the arguments, but not on the password.
 fn check_address<A: ExporterArguments>(text: &str) {
     let address = |text: &str| build_backend::<A>(text).unwrap().address();
+    assert!(!address(text).urls.is_empty(), "{text}");
+    let address = |text: &str| address(text).digest(None);
     let first = address(text);
-    assert!(!first.urls.is_empty(), "{text}");
     assert_eq!(first, address(&text.replace("sesame", "rotated")));
     for (start, word) in text.match_indices("one") {
         let mut changed = text.to_owned();

@@ -21,6 +21,7 @@ use std::{sync::Arc, time::Duration};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
     batch::RequestMetadata,
+    delivery::BackendAddress,
     graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
@@ -369,6 +370,13 @@ fn expose_optional(secret: Option<&Secret>) -> Option<&str> {
 }
 
 impl ClientAuth for BasicCredentials {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        match &self.username {
+            ReloadableValue::Given(name) => address.set_user(name),
+            ReloadableValue::File(path, _) => address.set_user_file(path),
+        }
+    }
+
     fn apply(
         &self,
         _metadata: &RequestMetadata,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Refusal, RequestMetadata},
+    delivery::BackendAddress,
     graph::{self, ComponentContext, ComponentError, Health},
 };
 use futures::future::BoxFuture;
@@ -185,6 +186,12 @@ fn strip_comment(line: &str) -> &str {
 }
 
 impl ClientAuth for BearerTokens {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        if let Some((_, value)) = self.entries.first() {
+            address.set_header(self.header.as_str(), value.as_bytes());
+        }
+    }
+
     fn apply(
         &self,
         _metadata: &RequestMetadata,

@@ -24,6 +24,7 @@ use cloud::{
 };
 use engine::{
     batch::RequestMetadata,
+    delivery::{AddressScope, BackendAddress},
     graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -204,6 +205,14 @@ impl TokenCache {
 }
 
 impl ClientAuth for TokenCache {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        address.set(
+            AddressScope::Tenant,
+            "the Google Cloud project",
+            &self.arguments.project,
+        );
+    }
+
     fn apply(
         &self,
         _metadata: &RequestMetadata,

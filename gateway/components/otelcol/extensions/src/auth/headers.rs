@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::RequestMetadata,
+    delivery::BackendAddress,
     graph::{self, ComponentContext, ComponentError, TenantRole},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -285,6 +286,36 @@ impl HeaderRule {
 }
 
 impl ClientAuth for HeaderSetter {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        if let Some(auth) = &self.additional_auth {
+            auth.add_to_address(address);
+        }
+        for rule in &self.rules {
+            let name = rule.name.as_str();
+            match (rule.action, &rule.source) {
+                (HeaderAction::Delete, _) => address.set_header(name, b""),
+                (HeaderAction::Insert, _) if address.has_header(name) => {}
+                (HeaderAction::Update, _) if !address.has_header(name) => {}
+                (_, HeaderSource::Fixed(value)) => address.set_header(name, value.as_bytes()),
+                (_, HeaderSource::File(ReloadableValue::File(path, _))) => {
+                    address.set_header_file(name, path)
+                }
+                (_, HeaderSource::File(ReloadableValue::Given(text))) => {
+                    address.set_header(name, text.as_bytes())
+                }
+                // The credentials of a client are stored with its data.
+                (_, HeaderSource::Metadata { default, .. })
+                    if rule.name == http::header::AUTHORIZATION =>
+                {
+                    address.set_header(name, default.as_bytes());
+                }
+                (_, HeaderSource::Metadata { key, default }) => {
+                    address.set_header(name, &[key.as_bytes(), b"\n", default.as_bytes()].concat());
+                }
+            }
+        }
+    }
+
     fn apply(
         &self,
         metadata: &RequestMetadata,

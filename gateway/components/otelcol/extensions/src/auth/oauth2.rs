@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::RequestMetadata,
+    delivery::BackendAddress,
     graph::{self, ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderValue};
@@ -280,6 +281,10 @@ impl TokenCache {
 }
 
 impl ClientAuth for TokenCache {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        address.set_user(self.source.client_id());
+    }
+
     fn apply(
         &self,
         _metadata: &RequestMetadata,

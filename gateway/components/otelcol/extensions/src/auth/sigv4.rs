@@ -19,6 +19,7 @@ use std::{sync::Arc, time::SystemTime};
 use cloud::sigv4::{CredentialScope, Sigv4, Sigv4Error, Sigv4Signer};
 use engine::{
     batch::RequestMetadata,
+    delivery::{AddressScope, BackendAddress},
     graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::BoxFuture;
@@ -90,6 +91,8 @@ struct Sigv4RequestSigner {
     service: String,
     /// The region from the environment.
     fallback: String,
+    /// The ARN of the assumed role, if there is one.
+    role: String,
     signer: Sigv4Signer,
 }
 
@@ -118,6 +121,7 @@ impl Sigv4RequestSigner {
             region: arguments.region.clone(),
             service: arguments.service.clone(),
             fallback: own,
+            role: role.arn,
             signer,
         })
     }
@@ -168,6 +172,10 @@ fn scope_from_host(host: &str) -> Option<(&str, &str)> {
 }
 
 impl ClientAuth for Sigv4RequestSigner {
+    fn add_to_address(&self, address: &mut BackendAddress) {
+        address.set(AddressScope::User, "role_arn", &self.role);
+    }
+
     fn apply(
         &self,
         _metadata: &RequestMetadata,

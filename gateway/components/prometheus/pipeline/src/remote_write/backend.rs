@@ -1,14 +1,15 @@
 //! Sends one remote write request in the version that the endpoint supports, and classifies the
 //! response.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use engine::{
     batch::{Codec, CodecError, OtlpFrame, Tenant, index_cache, offload},
     boxed,
     delivery::{
-        BackendAddress, DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
+        BackendAddress, DeliveryVerdict, Destination, ExportRequest, RELABELLED, Rejection,
+        SendFuture, Uplink,
         classify::{
             exemplars::newest_samples,
             rejections::{DEDUPLICATED, ValidItemsOutcome},
@@ -33,8 +34,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     arguments::EndpointBlock,
-    backlog_rules::{BacklogRules, RELABELLED, relabel_request},
-    identity::CloudIdentity,
+    backlog_rules::{BacklogRules, relabel_request},
+    identity::{CloudIdentity, add_cloud_account},
     metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise_timestamp},
     outgoing::earliest_timestamp,
 };
@@ -67,7 +68,7 @@ pub(super) struct RemoteWriteBackend {
     retries_429: bool,
     age_max: Option<Duration>,
     identity: Option<CloudIdentity>,
-    rules: BacklogRules,
+    rules: Arc<BacklogRules>,
     metrics: EndpointMetrics,
 }
 
@@ -112,9 +113,22 @@ impl RemoteWriteBackend {
         }
         let age = endpoint.queue_config.sample_age_limit;
         let url = endpoint.uri();
+        let rules = Arc::new(rules);
+        let mut address =
+            backend_address(url.as_ref().ok().cloned(), &client, &headers, names_tenant);
+        add_cloud_account(endpoint, &mut address);
+        // Both can drop queued samples.
+        let mut address = address.with_storage([
+            (
+                "protobuf_message",
+                format!("{:?}", endpoint.protobuf_message),
+            ),
+            ("sample_age_limit", age.as_millis().to_string()),
+        ]);
+        address.rules = Some(rules.clone());
 
         Ok(Self {
-            address: backend_address(url.as_ref().ok().cloned(), &client, &headers),
+            address,
             client: HttpClient::new(&client)?,
             uplink: endpoint.link.uplink(),
             lacks_url: url.as_ref().err().map(|why| format!("url {why}")),

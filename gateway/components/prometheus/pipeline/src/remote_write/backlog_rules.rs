@@ -7,19 +7,13 @@
 use bytes::Bytes;
 use engine::{
     batch::RequestMetadata,
+    delivery::{APPLIED_RULES, RecordRules},
     graph::{ComponentError, ErrorContext},
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{LabelBuffers, LabelEditor, Parts, SeriesWriter, metadata, series};
 use support::blocks::rule::RuleBlock;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The record metadata that lists the hashes of the applied rules. Records of earlier versions lack
-/// it and are sent unchanged.
-pub(super) const APPLIED_RULES: &str = ":rules";
-
-/// The ledger reason of queued samples that a later rule dropped.
-pub(super) const RELABELLED: &str = "write_relabel";
 
 /// The rules of one endpoint.
 #[derive(Clone, Debug)]
@@ -57,6 +51,16 @@ impl BacklogRules {
         let missing = self.rules.iter().filter(is_missing);
         let missing: Vec<RelabelRule> = missing.map(|(_, rule)| rule.clone()).collect();
         (!missing.is_empty()).then(|| RelabelRules::new(missing))
+    }
+}
+
+impl RecordRules for BacklogRules {
+    fn hashes(&self) -> Vec<String> {
+        self.rules.iter().map(|(hash, _)| hash.clone()).collect()
+    }
+
+    fn apply_missing(&self, metadata: &RequestMetadata, body: &[u8]) -> Option<(Bytes, u64)> {
+        Some(relabel_request(body, &self.missing(metadata)?))
     }
 }
 

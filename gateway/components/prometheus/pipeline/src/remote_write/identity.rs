@@ -3,7 +3,10 @@
 use std::time::SystemTime;
 
 use cloud::{azure, credential_cache::CredentialCache, google, sigv4::Sigv4Signer};
-use engine::graph::ComponentError;
+use engine::{
+    delivery::{AddressScope, BackendAddress},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::Secret;
 
@@ -174,6 +177,25 @@ impl AzureAd {
             &[scope.to_owned()],
         )?)
     }
+}
+
+/// Adds the role or application of an endpoint to its address. Access keys are rotated like passwords.
+pub(super) fn add_cloud_account(endpoint: &EndpointBlock, address: &mut BackendAddress) {
+    if let Some(sigv4) = &endpoint.sigv4 {
+        address.set(AddressScope::User, "role_arn", &sigv4.role_arn);
+        address.set(AddressScope::User, "profile", &sigv4.profile);
+    }
+    let (tenant, client) = match endpoint.azuread.as_ref().map(AzureAd::identity) {
+        Some(azure::AzureIdentity::Machine { client }) => (String::new(), client),
+        Some(
+            azure::AzureIdentity::Application { tenant, client, .. }
+            | azure::AzureIdentity::Pod { tenant, client, .. },
+        ) => (tenant, client),
+        Some(azure::AzureIdentity::Environment { tenant }) => (tenant, String::new()),
+        None => return,
+    };
+    address.set(AddressScope::User, "tenant_id of azuread", tenant);
+    address.set(AddressScope::User, "client_id of azuread", client);
 }
 
 /// The cloud credentials of an endpoint.

@@ -249,7 +249,7 @@ impl EndpointMetrics {
                     // These are dropped on purpose, or the endpoint probably has them.
                     "too_old"
                     | CUSTOM_BUCKETS
-                    | super::backlog_rules::RELABELLED
+                    | engine::delivery::RELABELLED
                     | DEDUPLICATED
                     | "replayed"
                     | "dead_lettered:replayed" => {}

@@ -214,6 +214,11 @@ impl OAuth2TokenSource {
         })
     }
 
+    /// The ID under which it requests tokens.
+    pub fn client_id(&self) -> &str {
+        &self.id
+    }
+
     /// Returns the `Authorization` header value, fetching a token if needed.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ pub(super) struct SchemaArguments {
     metrics_table_name: String,
     /// The cluster on which the database and tables are created.
     #[attr(default)]
-    cluster_name: String,
+    pub(super) cluster_name: String,
     /// The engine of new tables, with its parameters.
     #[attr(default = "MergeTree()")]
     table_engine: String,

@@ -1,0 +1,220 @@
+//! Decides whether a destination of another node may take over the data of one of this node.
+//!
+//! No handoff changes the tenant or the user. A node that may restart also requires the same address
+//! and rules, because it could still deliver the data itself.
+
+use std::sync::Arc;
+
+use super::{
+    HandoffPurpose, InboxError,
+    wire::{EndpointReference, HandoffChunk},
+};
+use crate::{
+    batch::{component_of, exporter_type},
+    services::{AddressDigest, AddressScope, BackendAddress, RecordRules, Services},
+};
+
+/// A destination as the leaving node describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SourceDestination {
+    name: String,
+    endpoint: Option<EndpointReference>,
+    legacy_fingerprint: Option<u64>,
+    address: Option<AddressDigest>,
+    requires_same_address: bool,
+}
+
+/// A destination of the leaving node.
+#[derive(Debug)]
+pub(super) struct LeavingDestination {
+    /// The destination that sends its queues, which differs after an endpoint was edited.
+    pub(super) sender: String,
+    pub(super) rules: Option<Arc<dyn RecordRules>>,
+    for_current_release: SourceDestination,
+    for_earlier_release: SourceDestination,
+}
+
+/// The destination of the receiving node that corresponds to a [`SourceDestination`].
+#[derive(Clone, Debug)]
+pub(super) struct LocalDestination {
+    pub(super) name: Arc<str>,
+    /// The hashes of its rules, if it can have any.
+    pub(super) rules: Option<Vec<String>>,
+    /// Whether nothing but the rules differs from the source.
+    pub(super) has_same_address: bool,
+}
+
+impl LeavingDestination {
+    /// `node` is `None` for a WAL whose configuration is unknown.
+    pub(super) fn new(
+        wal: &wal::Wal,
+        node: Option<&Services>,
+        purpose: HandoffPurpose,
+        name: &str,
+    ) -> Self {
+        let may_restart = purpose != HandoffPurpose::Decommission;
+        let mut endpoint = EndpointReference::for_destination(wal, name);
+        let sender = endpoint.and_then(|endpoint| endpoint.name_in(wal, name));
+        let sender = sender.unwrap_or_else(|| name.to_owned());
+        if let Some(endpoint) = &mut endpoint {
+            // Versions that compare no address accept any URL for an only endpoint.
+            endpoint.is_only &= !may_restart;
+        }
+
+        let host = node.and_then(|node| node.cluster().advertised_ip());
+        let address = node.and_then(|node| node.queues().address_of(&sender));
+        let fingerprint = address.clone().unwrap_or_default().legacy_fingerprint(host);
+        let for_current_release = SourceDestination {
+            name: name.to_owned(),
+            endpoint,
+            legacy_fingerprint: (may_restart && address.is_none()).then_some(fingerprint),
+            address: address.as_ref().map(|address| address.digest(host)),
+            requires_same_address: may_restart,
+        };
+
+        // An earlier release can compare the tenant and user only together with the URL, and only for
+        // remote write, Loki and Pyroscope.
+        let covers_account = address.as_ref().is_some_and(BackendAddress::has_account)
+            && exporter_type(name) != Some("otelcol.exporter.");
+        Self {
+            sender,
+            rules: address.and_then(|address| address.rules),
+            for_earlier_release: SourceDestination {
+                legacy_fingerprint: (may_restart || covers_account).then_some(fingerprint),
+                ..for_current_release.clone()
+            },
+            for_current_release,
+        }
+    }
+
+    /// A chunk without records for one of its queues.
+    pub(super) fn header(
+        &self,
+        queue: &str,
+        origin: u64,
+        is_earlier_release: bool,
+    ) -> HandoffChunk {
+        let source = if is_earlier_release {
+            &self.for_earlier_release
+        } else {
+            &self.for_current_release
+        };
+        HandoffChunk {
+            queue: queue.to_owned(),
+            origin,
+            endpoint: source.endpoint,
+            backend: source.legacy_fingerprint,
+            address: source.address.clone(),
+            requires_same_address: source.requires_same_address,
+            ..HandoffChunk::default()
+        }
+    }
+}
+
+impl SourceDestination {
+    pub(super) fn of_chunk(name: &str, chunk: &HandoffChunk) -> Self {
+        Self {
+            name: name.to_owned(),
+            endpoint: chunk.endpoint,
+            legacy_fingerprint: chunk.backend,
+            address: chunk.address.clone(),
+            requires_same_address: chunk.requires_same_address,
+        }
+    }
+
+    /// Finds the running destination that may deliver the source's queued data.
+    pub(super) fn find_running(&self, services: &Services) -> Result<LocalDestination, InboxError> {
+        let running = services.queues().destinations();
+        let (name, is_same_endpoint) = self.local_name(services);
+        if !running.contains(&name) {
+            return Err(self.explain_absence(services, &running));
+        }
+        let address = services.queues().address_of(&name).unwrap_or_default();
+        self.compare(services, name, is_same_endpoint, &address)
+    }
+
+    /// Finds the destination for the source's dead letters. They outlive their component, so it does
+    /// not have to be running.
+    pub(super) fn find_for_dead_letters(
+        &self,
+        services: &Services,
+    ) -> Result<LocalDestination, InboxError> {
+        let (name, is_same_endpoint) = self.local_name(services);
+        match services.queues().address_of(&name) {
+            Some(address) => self.compare(services, name, is_same_endpoint, &address),
+            None if is_same_endpoint => Ok(LocalDestination {
+                name,
+                rules: None,
+                has_same_address: false,
+            }),
+            None => Err(self.unknown()),
+        }
+    }
+
+    /// The name on this node, and whether the lists of endpoints show that it is the same one.
+    /// Endpoints that differ in a header or a password can still have the same name and address.
+    fn local_name(&self, services: &Services) -> (Arc<str>, bool) {
+        let found = match self.endpoint {
+            Some(endpoint) => endpoint.name_in(services.wal(), &self.name),
+            None => Some(self.name.clone()),
+        };
+        (
+            found.as_ref().unwrap_or(&self.name)[..].into(),
+            found.is_some(),
+        )
+    }
+
+    fn compare(
+        &self,
+        services: &Services,
+        name: Arc<str>,
+        is_same_endpoint: bool,
+        own: &BackendAddress,
+    ) -> Result<LocalDestination, InboxError> {
+        let host = services.cluster().advertised_ip();
+        let has_same_address = match (&self.address, self.legacy_fingerprint) {
+            (Some(address), _) => match address.difference(&own.digest(host)) {
+                None => true,
+                Some(difference) if difference.scope.is_account() || self.requires_same_address => {
+                    return Err(InboxError::Differs(self.name.clone(), difference));
+                }
+                Some(difference) => difference.scope == AddressScope::Rules,
+            },
+            (None, Some(fingerprint)) if fingerprint == own.legacy_fingerprint(host) => true,
+            (None, Some(_)) => return Err(self.unknown()),
+            (None, None) => false,
+        };
+        if !has_same_address && !is_same_endpoint {
+            return Err(self.unknown());
+        }
+        Ok(LocalDestination {
+            name,
+            rules: own.rules.as_ref().map(|rules| rules.hashes()),
+            has_same_address,
+        })
+    }
+
+    /// The name of an unnamed endpoint can depend on its tenant and user, so one with the same URL
+    /// shows the likely difference.
+    fn explain_absence(&self, services: &Services, running: &[Arc<str>]) -> InboxError {
+        let host = services.cluster().advertised_ip();
+        let component = component_of(&self.name);
+        let mut siblings = running
+            .iter()
+            .filter(|name| component_of(name) == component);
+        let difference = siblings.find_map(|name| {
+            let source = self.address.as_ref()?;
+            let own = services.queues().address_of(name)?.digest(host);
+            let difference = source.difference(&own)?;
+            (difference.scope.is_account() && source.has_same_urls(&own)).then_some(difference)
+        });
+        match difference {
+            Some(difference) => InboxError::Differs(self.name.clone(), difference),
+            None => self.unknown(),
+        }
+    }
+
+    fn unknown(&self) -> InboxError {
+        InboxError::UnknownDestination(self.name.clone())
+    }
+}
