@@ -16,6 +16,7 @@ mod downstream;
 mod engine;
 mod export;
 mod fanout;
+mod gate;
 mod health;
 mod import;
 mod metrics;
@@ -25,8 +26,10 @@ mod plan;
 mod port;
 mod processor;
 mod registry;
+mod removed_readers;
 mod scope;
 mod supervise;
+mod supply;
 mod temporality_order;
 mod tenant_flow;
 mod test_mode;
@@ -48,12 +51,17 @@ pub use engine::{
     ReloadSummary, checking_library, standard_library,
 };
 pub use fanout::Fanout;
+pub use gate::{
+    AdoptionToken, ConfigRevision, ReadAttempt, ReadPass, ReaderEnd, ReaderKind, ReloadGate,
+};
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};
 pub(crate) use port::track_drops;
 pub use port::{ComponentPort, ConsumerHandle, PortHold, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
+pub use removed_readers::RemovedReaders;
+pub use supply::TargetSupply;
 pub use tenant_flow::TenantRole;
 pub use test_mode::{TestMode, TestRole};
 pub use update::{ArgumentChange, ComponentUpdate, UpdateResult};

@@ -9,6 +9,7 @@ mod custom;
 mod fetch;
 mod foreach;
 mod import;
+mod selection;
 mod test_mode;
 
 use std::{
@@ -20,7 +21,8 @@ use syntax::{Arguments, Diagnostics, Schema, Severity, SourceFile, Value};
 
 pub(super) use custom::exports_of;
 pub(super) use fetch::{FetchedById, PendingFetch};
-pub(super) use foreach::RetainedItems;
+pub(super) use foreach::{RETENTION_MAX, RetainedItems};
+pub(super) use selection::TemplateSelection;
 
 use super::{
     ComponentUpdate,
@@ -84,6 +86,8 @@ pub(super) struct RuntimeEnvironment<'a> {
     pub(super) fetched: &'a FetchedById,
     /// The import whose new content is being applied.
     pub(super) waiting: Option<&'a Arc<str>>,
+    /// Whether the configuration or a module has changed, and not only a discovered value.
+    pub(super) is_configuration_change: bool,
     pub(super) test_mode: Option<&'a TestMode>,
 }
 

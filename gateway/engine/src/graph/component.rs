@@ -7,11 +7,12 @@ use syntax::{Object, Schema, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ArgumentChange, ComponentError, ComponentPort, Health, HealthReport, HealthState, StateKind,
-    StateList, TenantRole, UpdateResult, export::ExportPublisher,
+    ArgumentChange, ComponentError, ComponentPort, Health, HealthReport, HealthState, ReloadGate,
+    StateKind, StateList, TenantRole, UpdateResult, export::ExportPublisher,
 };
 use crate::{
     batch::{Batch, Consumer, Signal, Tenant, WorkingMemory},
+    discovery::Target,
     net::{ListenAddress, Listener, listener::ListenError},
     services::Services,
 };
@@ -84,6 +85,12 @@ pub trait Component: Sized + Send + Sync + 'static {
         false
     }
 
+    /// The targets that the component would export for these files if they existed. `inputs` are
+    /// the results of the components that supply its own targets. May block.
+    fn targets_of_paths(&self, _paths: &[String], _inputs: &[Target]) -> Vec<Target> {
+        Vec::new()
+    }
+
     /// Named blocks of debug information for the UI and API. They must not contain secrets.
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         Vec::new()
@@ -141,6 +148,7 @@ pub struct ComponentContext {
     pub(super) port: Arc<ComponentPort>,
     pub(super) publisher: ExportPublisher,
     pub(super) health: HealthReport,
+    pub(super) gate: Arc<ReloadGate>,
     /// A hash of the block's module, type and body, which a change of its label leaves the same.
     pub(crate) block_hash: Option<u64>,
     pub(super) was_discovery_pending: bool,
@@ -172,6 +180,7 @@ impl ComponentContext {
         let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             id,
+            gate: Arc::new(ReloadGate::new(services.shared_state())),
             services,
             port,
             publisher,
@@ -231,6 +240,12 @@ impl ComponentContext {
     /// removed.
     pub fn reload_state<T: std::any::Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.port.reload_state()
+    }
+
+    /// The gate of a component that is defined with
+    /// [`Definition::reads_logs`](super::Definition::reads_logs).
+    pub fn reload_gate(&self) -> &Arc<ReloadGate> {
+        &self.gate
     }
 
     /// Whether an instance with this ID is already running and healthy.

@@ -7,11 +7,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ArgumentChange, Component, ComponentContext, ComponentError, FetchExports, ModuleSource,
-    TenantRole, TestRole, UpdateResult,
+    ReaderKind, TenantRole, TestRole, UpdateResult,
     deferred::DeferredComponent,
     import::{self, Read},
 };
-use crate::{batch::Consumer, net::ListenAddress};
+use crate::{batch::Consumer, discovery::Target, net::ListenAddress};
 
 /// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +68,8 @@ pub struct Definition {
     pub(super) is_deferrable: bool,
     /// Whether its input accepts OTLP profiles.
     pub(super) accepts_profiles: bool,
+    /// Set if it reads logs from a position.
+    pub(super) reader: Option<ReaderKind>,
 }
 
 /// Defines a generally available component.
@@ -95,6 +97,7 @@ impl Definition {
             read: None,
             is_deferrable: false,
             accepts_profiles: false,
+            reader: None,
         }
     }
 
@@ -121,6 +124,15 @@ impl Definition {
     pub const fn with_profiles(self) -> Self {
         Self {
             accepts_profiles: true,
+            ..self
+        }
+    }
+
+    /// Marks a source that forwards lines through its [`ReloadGate`](super::ReloadGate).
+    #[must_use]
+    pub const fn reads_logs(self, kind: ReaderKind) -> Self {
+        Self {
+            reader: Some(kind),
             ..self
         }
     }
@@ -175,6 +187,12 @@ impl Definition {
         let exports = (self.exports)();
         let has_output = has_any((self.arguments)(), &["forward_to", "output"]);
         has_any(exports, &["targets"]) || has_output && !has_any(exports, &["input", "receiver"])
+    }
+
+    /// Whether it discovers or relabels targets.
+    pub(super) fn exports_targets(&self) -> bool {
+        let exports = (self.exports)();
+        exports.field("targets").is_some() || exports.field("output").is_some()
     }
 
     /// Whether it imports a module.
@@ -305,6 +323,10 @@ pub(super) trait ComponentInstance: Send + Sync {
         false
     }
 
+    fn targets_of_paths(&self, _paths: &[String], _inputs: &[Target]) -> Vec<Target> {
+        Vec::new()
+    }
+
     fn install(&self) {}
 
     fn module_applied(&self, _exports: &Value) {}
@@ -352,6 +374,10 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn has_pending_exports(&self) -> bool {
         self.0.has_pending_exports()
+    }
+
+    fn targets_of_paths(&self, paths: &[String], inputs: &[Target]) -> Vec<Target> {
+        self.0.targets_of_paths(paths, inputs)
     }
 
     fn install(&self) {

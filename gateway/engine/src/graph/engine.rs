@@ -6,6 +6,7 @@ mod draining;
 mod follow;
 mod listeners;
 mod load;
+mod readers;
 mod secret_exports;
 mod values;
 mod variables;
@@ -45,6 +46,7 @@ use crate::{
     services::{DrainLimits, Services},
 };
 use draining::{DrainingComponents, in_turn, pending_queues};
+use readers::GraphReaders;
 
 /// How long a load waits for its components to start. A listener opens or fails well within this
 /// time.
@@ -95,6 +97,7 @@ struct EngineState {
     files: Arc<[SourceFile]>,
     nodes: Nodes,
     leaving: DrainingComponents,
+    readers: GraphReaders,
 }
 
 /// Nodes in dependency order.

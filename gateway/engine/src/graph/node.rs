@@ -9,7 +9,8 @@ use syntax::{
 use tokio::sync::watch;
 
 use super::{
-    ComponentContext, ComponentPort, ComponentUpdate, Definition, Health, HealthReport,
+    ComponentContext, ComponentPort, ComponentUpdate, Definition, Health, HealthReport, ReaderKind,
+    ReloadGate,
     definition::{ComponentInstance, ErasedArguments},
     engine::Nodes,
     export::ExportPublisher,
@@ -33,6 +34,8 @@ pub(super) struct GraphNode {
     pub(super) has_pending_arguments: bool,
     /// Whether its own discovery has no result yet.
     pub(super) has_pending_exports: bool,
+    /// Whether it still exports the targets that it discovered under a previous configuration.
+    pub(super) has_outdated_exports: bool,
 }
 
 /// The effect of newly evaluated arguments on a running component.
@@ -49,6 +52,8 @@ pub(super) struct NodeRuntime {
     /// The instance number. Exports from other instances are ignored.
     pub(super) number: u64,
     pub(super) port: Arc<ComponentPort>,
+    /// Set if the component reads logs.
+    pub(super) gate: Option<Arc<ReloadGate>>,
     pub(super) task: Option<ComponentTask>,
 }
 
@@ -96,6 +101,7 @@ impl ComponentSlot {
             port: self.port.clone(),
             publisher: publisher.of_next_instance(),
             health: self.health.clone(),
+            gate: Arc::new(ReloadGate::new(services.shared_state())),
             block_hash: hash_block(node),
             was_discovery_pending: false,
         }
@@ -226,6 +232,11 @@ impl PlannedNode {
             .any(|id| nodes.get(id).is_some_and(GraphNode::is_pending))
     }
 
+    /// What it reads, if it is a log reader.
+    pub(super) fn reader_kind(&self) -> Option<ReaderKind> {
+        self.definition()?.reader
+    }
+
     /// Its registry entry, if it has one.
     pub(super) fn definition(&self) -> Option<&'static Definition> {
         match self.kind {
@@ -249,6 +260,7 @@ impl GraphNode {
             health,
             has_pending_arguments: false,
             has_pending_exports: work.instance.has_pending_exports(),
+            has_outdated_exports: false,
             work: Some(work),
             stale: false,
             candidate: None,
@@ -268,6 +280,7 @@ impl GraphNode {
             health,
             has_pending_arguments: false,
             has_pending_exports: false,
+            has_outdated_exports: false,
             work: None,
             stale: false,
             candidate: None,
@@ -394,6 +407,11 @@ impl GraphNode {
     /// Removes the task, so that a successor can wait for it.
     pub(super) fn take_task(&mut self) -> Option<ComponentTask> {
         self.work.as_mut()?.task.take()
+    }
+
+    /// Its gate, if it is a log reader.
+    pub(super) fn gate(&self) -> Option<&Arc<ReloadGate>> {
+        self.work.as_ref()?.gate.as_ref()
     }
 
     /// Subscribes to its start status.

@@ -16,7 +16,7 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
-    builder::RetainedItems,
+    builder::{RetainedItems, TemplateSelection},
     module::{CustomComponentCatalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
 };
 
@@ -54,6 +54,8 @@ pub(super) struct PlannedNode {
     pub(super) measured: bool,
     /// Set for a `foreach` that was built while its discovery was pending.
     pub(super) retained: Option<RetainedItems>,
+    /// Empty unless it is a `foreach`.
+    pub(super) selection: TemplateSelection,
 }
 
 /// A reference to a node.
@@ -145,6 +147,7 @@ impl<'a> ScopePlan<'a> {
                 references: Vec::new(),
                 measured: module_scope.measured,
                 retained: None,
+                selection: TemplateSelection::default(),
             });
         }
 

@@ -38,6 +38,7 @@ impl<A: Clone + PartialEq> ArgumentChange<'_, A> {
 #[must_use]
 pub struct ComponentUpdate {
     pub(super) exports: Option<Value>,
+    pub(super) delays_exports: bool,
     action: Box<dyn FnOnce() + Send>,
 }
 
@@ -46,6 +47,7 @@ impl ComponentUpdate {
     pub fn new(action: impl FnOnce() + Send + 'static) -> Self {
         Self {
             exports: None,
+            delays_exports: false,
             action: Box::new(action),
         }
     }
@@ -67,6 +69,13 @@ impl ComponentUpdate {
     /// because exports that it published earlier could be applied later.
     pub fn with_exports(mut self, exports: &impl syntax::Exports) -> Self {
         self.exports = Some(exports.to_object());
+        self
+    }
+
+    /// Declares that the component publishes the resulting targets later. A configuration change
+    /// then replaces the component instead.
+    pub fn with_delayed_exports(mut self) -> Self {
+        self.delays_exports = true;
         self
     }
 

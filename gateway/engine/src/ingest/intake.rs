@@ -14,7 +14,7 @@ use crate::{
         RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
     },
     delivery::batch_of,
-    graph::{ComponentContext, StateList, TotalFailure, track_drops},
+    graph::{ComponentContext, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
     services::Services,
     telemetry::RequestDurations,
@@ -105,6 +105,7 @@ pub struct Intake {
     component: Arc<str>,
     services: Services,
     states: StateList,
+    gate: Arc<ReloadGate>,
     drops_everything: Arc<TotalFailure>,
     /// Whether accepted items are counted in the ledger and deduplicated.
     counts_in_ledger: bool,
@@ -124,6 +125,7 @@ impl Intake {
             component: ctx.id().clone(),
             services: ctx.services().clone(),
             states: ctx.states().clone(),
+            gate: ctx.reload_gate().clone(),
             drops_everything: Arc::new(TotalFailure::new(ctx.states(), "dropped at the source")),
             counts_in_ledger: true,
             has_own_buffers: false,
@@ -465,6 +467,7 @@ impl Intake {
         let mut defers_droppable = false;
         let is_droppable = |queue: &str| staged.policy(queue) == Some(OnFull::DropNewest);
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
+        let revision = self.gate.open_revision();
         // A commit is atomic, so one full queue fails it. Each round then leaves out queues, waits
         // for space, or ends.
         loop {
@@ -503,10 +506,14 @@ impl Intake {
                     return Err(commit_refusal(full));
                 }
                 // With `block_on_overflow`, the client waits for space.
-                Err(wal::CommitError::QueueFull { .. })
+                Err(full @ wal::CommitError::QueueFull { .. })
                     if staged.blocks_on_overflow && tokio::time::Instant::now() < deadline =>
                 {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
+                    // A configuration change may remove the target of these lines.
+                    if revision.is_none() || self.gate.open_revision() != revision {
+                        return Err(commit_refusal(full));
+                    }
                 }
                 // The source cannot wait, so each destination that still has space gets the data.
                 Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {

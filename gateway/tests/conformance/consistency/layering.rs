@@ -36,6 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "graph",
         &[
             "batch",
+            "discovery",
             "net",
             "panic",
             "services",

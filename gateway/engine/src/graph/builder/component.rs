@@ -40,6 +40,9 @@ impl GraphBuilder<'_> {
                         .insert(node.id.clone(), existing.exports.clone());
                     return self.prepared.push(PreparedNode::Kept(node, None));
                 }
+                // Readers must get the targets of the new configuration in the same swap.
+                Ok(NodeChange::Update(update))
+                    if update.delays_exports && environment.is_configuration_change => {}
                 Ok(NodeChange::Update(update)) => {
                     let exports = update.exports.as_ref().unwrap_or(&existing.exports);
                     self.exports.insert(node.id.clone(), exports.clone());
@@ -77,6 +80,7 @@ impl GraphBuilder<'_> {
         let mut ctx = slot.ctx(&node, environment.services, publisher);
         ctx.was_discovery_pending = is_discovery_pending;
         let instance_id = ctx.publisher.instance();
+        let gate = definition.reader.map(|_| ctx.gate.clone());
         // Never replace a working instance with a placeholder.
         let may_wait = definition.is_deferrable && existing.is_none_or(GraphNode::is_deferred);
         let instance = match node.build(&*arguments, ctx.clone()) {
@@ -101,6 +105,7 @@ impl GraphBuilder<'_> {
             instance,
             number: instance_id,
             port: slot.port,
+            gate,
             task: None,
         };
         let mut node = GraphNode::working(node, runtime, exports, slot.health);

@@ -102,6 +102,7 @@ impl GraphBuilder<'_> {
             instance,
             number: fetched.number,
             port: fetched.slot.port.clone(),
+            gate: None,
             task: None,
         };
         let node = GraphNode::working(node, runtime, exports.clone(), fetched.slot.health.clone());

@@ -13,7 +13,7 @@ use syntax::{
 };
 use tokio::time::Instant;
 
-use super::{DEPTH_MAX, GraphBuilder};
+use super::{DEPTH_MAX, GraphBuilder, TemplateSelection};
 use crate::graph::{
     module::{
         CustomComponentCatalogue, LocatedBlock, ModuleScope, Names, ScopeKind, collect_blocks, join,
@@ -23,7 +23,7 @@ use crate::graph::{
 
 /// How long items are retained for discovery that has no result yet. It is limited, because the
 /// same reload may have removed some of them on purpose.
-const RETENTION_MAX: Duration = Duration::from_secs(60);
+pub(in crate::graph) const RETENTION_MAX: Duration = Duration::from_secs(60);
 
 /// Items that left the collection when a reload replaced their discovery component, which will
 /// probably find them again.
@@ -34,6 +34,11 @@ pub(in crate::graph) struct RetainedItems {
 }
 
 impl RetainedItems {
+    /// The names of the items' scopes.
+    pub(in crate::graph) fn ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.items.iter().map(|(id, _)| id)
+    }
+
     /// When the items must be removed, if there are any.
     pub(in crate::graph) fn deadline(&self) -> Option<Instant> {
         (!self.items.is_empty()).then_some(self.until)
@@ -108,6 +113,8 @@ impl GraphBuilder<'_> {
             (None, _) => return,
         };
 
+        let registry = &self.settings.registry;
+        let selection = TemplateSelection::new(registry, catalogue, &node.source, template);
         let body = template.body.clone();
         let template = ForeachTemplate {
             node: &node,
@@ -141,6 +148,7 @@ impl GraphBuilder<'_> {
             None => return,
         }
         node.retained = retained;
+        node.selection = selection;
         self.add_value_node(node, Value::Object(values));
     }
 

@@ -94,6 +94,7 @@ impl GraphBuilder<'_> {
             instance: Arc::new(PlaceholderArguments),
             number: 0,
             port: slot.port,
+            gate: None,
             task: None,
         };
         let node = GraphNode::working(node, runtime, exports, slot.health);

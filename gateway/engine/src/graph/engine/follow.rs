@@ -48,6 +48,7 @@ impl Engine {
             return;
         }
 
+        node.has_outdated_exports = false;
         if matches!(node.planned.kind, BlockKind::Import(_)) {
             self.stage_module(node, exports);
         } else if node.exports != exports || node.has_pending_exports != is_pending {
@@ -202,6 +203,7 @@ impl Engine {
         let mut ctx = slot.ctx(planned, &self.services, &self.publisher);
         ctx.was_discovery_pending = is_discovery_pending;
         let instance_id = ctx.publisher.instance();
+        let gate = ctx.gate.clone();
         let instance = match planned.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             // It must start with the latest arguments once its files exist.
@@ -225,6 +227,10 @@ impl Engine {
             runtime.arguments = arguments;
             runtime.instance = instance;
             runtime.number = instance_id;
+            if let (Some(previous), Some(kind)) = (&mut runtime.gate, definition.reader) {
+                gate.succeed(previous, kind);
+                *previous = gate;
+            }
             runtime.instance.install();
         }
         node.start(predecessor, self.stop_deadline);

@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use syntax::{Diagnostic, Diagnostics, SourceFile, Span};
 
-use super::{BindPolicy, Engine, EngineState, NodeKind, Nodes, listeners::ListenerChanges};
+use super::{
+    BindPolicy, Engine, EngineState, NodeKind, Nodes,
+    listeners::ListenerChanges,
+    readers::{ReaderChange, ReaderPause},
+};
 use crate::boxed;
 use crate::graph::{
     Health, HealthReport, TestRole,
     builder::{FetchedById, GraphBuilder, PendingFetch, PreparedNode, Ready, RuntimeEnvironment},
+    gate::GateRegistry,
     node::GraphNode,
+    plan::BlockKind,
 };
 use crate::net::listener::ReservedSockets;
 
@@ -97,16 +103,24 @@ impl Engine {
                 return Ok(ReloadSummary::default());
             }
 
+            let is_configuration = files.is_some() || changes_module(&state.nodes, waiting);
             let files = files.clone().unwrap_or_else(|| state.files.clone());
-            let plan = self.prepare_graph(&state, &files, &fetched, ready, waiting)?;
+            let plan =
+                self.prepare_graph(&state, &files, &fetched, ready, waiting, is_configuration)?;
             let (prepared, fetches, warnings) = plan;
             let listeners = ListenerChanges::new(&state.nodes, &prepared, policy);
             if fetches.is_empty() && listeners == bound {
+                let pause = is_configuration.then(|| ReaderPause::begin(&state, &prepared));
+                let pause = OptionFuture::from(pause).await;
                 sockets.commit();
                 state.files = files;
+                let summary = self.swap_with_readers(&mut state, prepared, is_configuration);
+                let resumed = pause.map(|pause| pause.end(&state.nodes, &summary));
+                drop(state);
+                OptionFuture::from(resumed).await;
                 return Ok(ReloadSummary {
                     warnings,
-                    ..self.swap(&mut state, prepared)
+                    ..summary
                 });
             }
 
@@ -133,6 +147,7 @@ impl Engine {
         fetched: &FetchedById,
         ready: Ready,
         waiting: Option<&Arc<str>>,
+        is_configuration_change: bool,
     ) -> Result<(Vec<PreparedNode>, Vec<PendingFetch>, Diagnostics), Diagnostics> {
         let environment = RuntimeEnvironment {
             running: &state.nodes,
@@ -141,6 +156,7 @@ impl Engine {
             metrics: &self.metrics,
             fetched,
             waiting,
+            is_configuration_change,
             test_mode: self.test_mode.as_ref(),
         };
 
@@ -165,6 +181,21 @@ impl Engine {
         let file = file.unwrap_or_else(|| SourceFile::new("configuration", ""));
         let message = "the imports depend on values that keep changing; the configuration was not applied, try again";
         Diagnostic::error(&file, Span::default(), message).into()
+    }
+
+    /// Replaces the running graph and sets the gates of its log readers, in one step for them.
+    fn swap_with_readers(
+        &self,
+        state: &mut EngineState,
+        prepared: Vec<PreparedNode>,
+        is_configuration: bool,
+    ) -> ReloadSummary {
+        let readers = ReaderChange::new(&state.nodes, is_configuration);
+        let gates: Arc<GateRegistry> = self.services.shared_state();
+        let _swap = gates.swap.write();
+        let summary = self.swap(state, prepared);
+        readers.apply(state, &summary, &gates);
+        summary
     }
 
     /// Replaces the running graph. This cannot fail.
@@ -257,6 +288,14 @@ impl Engine {
         self.metrics.running(component_health(&state.nodes));
         summary
     }
+}
+
+/// Whether the pending change of `waiting` gives a module new content. An import with new arguments
+/// is fetched in any change.
+fn changes_module(nodes: &Nodes, waiting: Option<&Arc<str>>) -> bool {
+    nodes.iter().any(|(id, node)| {
+        matches!(node.planned.kind, BlockKind::Import(_)) && (node.stale || Some(id) == waiting)
+    })
 }
 
 /// The health of all components, excluding configuration blocks, arguments and exports.
