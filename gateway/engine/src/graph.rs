@@ -52,7 +52,7 @@ pub use engine::{
 };
 pub use fanout::Fanout;
 pub use gate::{
-    AdoptionToken, ConfigRevision, ReadAttempt, ReadPass, ReaderEnd, ReaderKind, ReloadGate,
+    ADOPTION_TIMEOUT, ConfigRevision, ReadAttempt, ReadPass, ReaderEnd, ReaderKind, ReloadGate,
 };
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};

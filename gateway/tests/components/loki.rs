@@ -16,6 +16,7 @@ mod kubernetes;
 mod process;
 mod process_reload;
 mod pushed;
+mod removed_targets;
 mod rules;
 mod syslog;
 mod write;

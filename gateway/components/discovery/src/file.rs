@@ -180,7 +180,7 @@ impl graph::Component for Component {
     }
 
     fn has_pending_exports(&self) -> bool {
-        self.finder.starts_pending()
+        true
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -43,17 +43,15 @@ pub trait TargetSink: Send + Sync {
 #[derive(Debug, Default)]
 struct LastDiscovery {
     targets: DiscoveredTargets,
-    is_complete: AtomicBool,
     /// Whether any listing has succeeded, so that there is a result to work with.
     has_listed: AtomicBool,
 }
 
 /// Publishes a component's targets. They survive a reload, so scraping continues until the first
-/// refresh.
+/// refresh. Until then they are pending, because new arguments may select other targets.
 #[derive(Debug)]
 pub(super) struct DiscoveryState {
     last: Arc<LastDiscovery>,
-    starts_pending: bool,
     /// Whether this instance has had a result without errors. Until then, a source that fails has no
     /// previous targets to contribute.
     has_succeeded: AtomicBool,
@@ -75,7 +73,6 @@ impl DiscoveryState {
         let pending = ctx.services().cluster().await_discovery();
         Self {
             pending: Mutex::new(pending.filter(|_| last.targets.targets().is_empty())),
-            starts_pending: !last.is_complete.load(Ordering::Acquire),
             has_succeeded: AtomicBool::new(false),
             is_input_pending: AtomicBool::new(false),
             last,
@@ -93,11 +90,6 @@ impl DiscoveryState {
             is_trusted: true,
             ..Self::new(ctx)
         }
-    }
-
-    /// Whether the exports lacked a complete result when this instance was built.
-    pub(super) fn starts_pending(&self) -> bool {
-        self.starts_pending
     }
 
     /// Sets whether the next results derive from other discovery that has no result yet.
@@ -135,7 +127,6 @@ impl TargetSink for DiscoveryState {
         let is_complete =
             (had_succeeded || problem.is_none()) && !self.is_input_pending.load(Ordering::Relaxed);
         self.has_succeeded.store(is_complete, Ordering::Relaxed);
-        self.last.is_complete.store(is_complete, Ordering::Release);
         if !is_complete {
             self.ctx.publish_pending(&self.exports());
         } else if has_changed || !had_succeeded {

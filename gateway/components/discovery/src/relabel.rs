@@ -97,6 +97,12 @@ impl graph::Component for Component {
         }
     }
 
+    fn targets_of_paths(&self, _: &[String], inputs: &[Target]) -> Vec<Target> {
+        RelabeledTargets::default()
+            .with_input(&self.rules, inputs)
+            .output
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut targets = self.targets.subscribe();
         loop {

@@ -114,10 +114,8 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
             return Ok(None);
         }
         let source = Arc::new(S::new(change.new.clone())?);
-        Ok(Some(ComponentUpdate::send(
-            &self.source,
-            (source, change.is_discovery_pending),
-        )))
+        let update = ComponentUpdate::send(&self.source, (source, change.is_discovery_pending));
+        Ok(Some(update.with_delayed_exports()))
     }
 
     fn exports(&self) -> Exports {
@@ -125,7 +123,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     }
 
     fn has_pending_exports(&self) -> bool {
-        self.refresher.finder.starts_pending()
+        true
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -10,6 +10,7 @@ pub mod file;
 pub mod gcplog;
 pub mod gelf;
 pub mod heroku;
+mod inheritance;
 pub mod journal;
 #[cfg(feature = "kafka")]
 pub mod kafka;

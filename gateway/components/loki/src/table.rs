@@ -1,6 +1,6 @@
 //! The registry of `loki.*` components.
 
-use engine::graph::{Definition, Stability, component};
+use engine::graph::{Definition, ReaderKind, Stability, component};
 
 use crate::{echo, enrich, process, relabel, rules, secretfilter, source, write};
 
@@ -19,17 +19,18 @@ pub static TABLE: &[Definition] = &[
     #[cfg(feature = "kafka")]
     component::<source::azure_event_hubs::Component>("loki.source.azure_event_hubs"),
     component::<source::cloudflare::Component>("loki.source.cloudflare"),
-    component::<source::docker::Component>("loki.source.docker"),
-    component::<source::file::Component>("loki.source.file"),
+    component::<source::docker::Component>("loki.source.docker").reads_logs(ReaderKind::Streams),
+    component::<source::file::Component>("loki.source.file").reads_logs(ReaderKind::Files),
     component::<source::gcplog::Component>("loki.source.gcplog"),
     component::<source::gelf::Component>("loki.source.gelf"),
     component::<source::heroku::Component>("loki.source.heroku"),
-    component::<source::journal::Component>("loki.source.journal"),
+    component::<source::journal::Component>("loki.source.journal").reads_logs(ReaderKind::Streams),
     #[cfg(feature = "kafka")]
     component::<source::kafka::Component>("loki.source.kafka"),
-    component::<source::kubernetes::Component>("loki.source.kubernetes"),
+    component::<source::kubernetes::Component>("loki.source.kubernetes")
+        .reads_logs(ReaderKind::Streams),
     component::<source::kubernetes_events::Component>("loki.source.kubernetes_events"),
-    component::<source::podlogs::Component>("loki.source.podlogs"),
+    component::<source::podlogs::Component>("loki.source.podlogs").reads_logs(ReaderKind::Streams),
     component::<source::syslog::Component>("loki.source.syslog").deferrable(),
     component::<write::Component>("loki.write").serves_in_tests(),
 ];

@@ -18,6 +18,7 @@ mod pattern;
 mod pod_log;
 mod read_threads;
 mod reader;
+mod retained;
 mod search;
 mod succession;
 
@@ -35,11 +36,16 @@ pub use gocompat::glob::GlobError;
 pub use line_batch::LineBatch;
 pub use logs::{ListOrigin, TailedFiles, sources_stopped};
 pub use pattern::LabeledPattern;
-pub use search::{FileTargets, GlobSearch};
+pub use retained::RetainedFiles;
+pub use search::{FileTargets, GlobSearch, SearchPatterns};
 
-use engine::{batch::Labels, graph::ComponentContext};
+use engine::{
+    batch::Labels,
+    discovery::Target,
+    graph::{ComponentContext, ReadPass},
+};
 
-use self::{held_lines::HeldLineStore, open_file::OpenFile, read_threads::ReadThreads};
+use self::{held_lines::HeldLineStore, read_threads::ReadThreads, retained::FileCloser};
 use crate::{component_metrics, positions::TargetPosition, source_output::SourceOutput};
 
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
@@ -63,6 +69,11 @@ pub trait TailSource: Send + Sync + 'static {
 
     /// Returns the options for reading a file.
     fn options(&self, path: &str) -> tail::TailOptions;
+
+    /// Returns the labels of a target's lines.
+    fn labels(&self, _target: &Target, _path: &str) -> Labels {
+        Labels::default()
+    }
 
     /// Returns where to start a file that has no saved position.
     fn first(&self, path: &str, labels: &Labels) -> StartPosition;
@@ -144,13 +155,26 @@ pub fn incomplete_logs_counter(ctx: &ComponentContext) -> Counter {
     )
 }
 
+/// The counter of the bytes that readers left unread because the configuration changed. It belongs to
+/// the process, because the metrics of a removed component disappear.
+pub fn unread_bytes_counter(ctx: &ComponentContext) -> Counter {
+    ctx.services().process_metrics().single(
+        "corten_unread_log_bytes",
+        "Bytes of log files and container logs that were not forwarded because a configuration change stopped their reader",
+        Counter::default,
+    )
+}
+
 /// The state shared by all files of a component.
 pub struct TailContext {
     pub positions: FilePositions,
     pub output: SourceOutput,
     held_lines: Option<Arc<HeldLineStore>>,
     last_commit: Mutex<Option<Instant>>,
-    incomplete_files: Counter,
+    pass: ReadPass,
+    closer: FileCloser,
+    /// `None` if no reader can follow this one.
+    retained: Option<RetainedFiles>,
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Arc<Semaphore>,
@@ -174,12 +198,18 @@ impl TailContext {
         budget_warning::warn_if_unlimited(&ctx);
         let blocked_max = ctx.services().source_memory().limit() / BLOCKED_FILE_BYTES;
         let cores = std::thread::available_parallelism().map_or(1, Into::into);
+        let pass = ctx.reload_gate().pass();
+        let retained = positions
+            .lease()
+            .map(|_| ctx.reload_state::<RetainedFiles>());
         Self {
             held_lines: None,
             positions,
-            output,
+            closer: FileCloser::new(&ctx),
+            output: output.with_pass(pass.clone()),
+            pass,
+            retained: retained.as_deref().cloned(),
             last_commit: Mutex::default(),
-            incomplete_files: incomplete_logs_counter(&ctx),
             pauses,
             turns: Arc::new(Semaphore::new(TURNS)),
             blocked_turns: Arc::new(Semaphore::new(blocked_max.min(1 << 20) as usize)),
@@ -198,6 +228,11 @@ impl TailContext {
         }
     }
 
+    /// Sets where a reader that another component runs finds and leaves its open files.
+    pub fn retain_files_in(&mut self, retained: RetainedFiles) {
+        self.retained = Some(retained);
+    }
+
     fn last_commit(&self) -> Option<Instant> {
         *self.last_commit.lock()
     }
@@ -206,23 +241,5 @@ impl TailContext {
     async fn wait_for_commits(&self) {
         // Earlier commits have finished even if this one fails.
         let _ = self.ctx.services().wal().commit(Vec::new()).await;
-    }
-
-    /// Closes a file, and counts the lines that cannot be read again. Blocks.
-    fn abandon(&self, path: &str, mut file: OpenFile) {
-        let backup = file.lines.take_backup();
-        let lines = file.abandon(path);
-        if lines > 0 {
-            tracing::error!(
-                component = %self.ctx.id(), path, lines,
-                "dropping the remaining lines of a deleted file (reason=file_deleted)"
-            );
-            self.incomplete_files.inc();
-            self.output.dropped([("file_deleted", lines)].into());
-        } else if let Some(backup) = backup
-            && self.ctx.services().shutdown().limits().is_some()
-        {
-            backup.keep();
-        }
     }
 }

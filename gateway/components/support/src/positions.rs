@@ -3,7 +3,7 @@
 //! A position is a set of WAL counters: a key that identifies the target, and its offsets. They are
 //! updated in the same commit as the entries, so a position is never ahead of or behind the data.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use engine::boxed;
 use parking_lot::Mutex;
@@ -66,6 +66,29 @@ pub(crate) fn stored_components(wal: &wal::Wal) -> HashMap<String, usize> {
 }
 
 impl<const N: usize> PositionStore<N> {
+    /// Returns the earliest position that any of these stopped components has for each key. The first
+    /// number of a position must be a timestamp.
+    ///
+    /// # Errors
+    /// Fails if the WAL cannot provide the counters.
+    pub fn load_earliest(
+        wal: &wal::Wal,
+        components: &[Arc<str>],
+        names: [&'static str; N],
+    ) -> Result<HashMap<u64, [u64; N]>, wal::Error> {
+        let stored = stored_components(wal);
+        let mut earliest: HashMap<u64, [u64; N]> = HashMap::new();
+        for component in components {
+            let slots = stored.get(&component.replace('|', "/"));
+            let store = Self::load(wal, component, names, slots.copied().unwrap_or_default())?;
+            for (key, numbers) in store.entries() {
+                let known = earliest.entry(key).or_insert(numbers);
+                *known = numbers.min(*known);
+            }
+        }
+        Ok(earliest)
+    }
+
     /// Loads a component's positions. First waits for commits in flight from the component's
     /// previous instance, since they can still move positions.
     ///

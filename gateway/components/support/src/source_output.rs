@@ -8,7 +8,7 @@ use engine::{
         LokiPayload, MemoryReservation, Payload, QueueRole, Refusal, RefusalKind, RequestMetadata,
         Tenant, TenantSource,
     },
-    graph::{ComponentContext, Fanout},
+    graph::{ComponentContext, Fanout, ReadAttempt, ReadPass},
     ingest::{AcceptedBatch, Intake},
     services::Services,
     tenancy::TenantGuard,
@@ -45,10 +45,13 @@ pub struct SourceOutput {
     batch_items: u32,
     /// When a processor last queued a batch to process it later.
     last_queued: Arc<Mutex<Option<Instant>>>,
+    /// Set for a log reader.
+    pass: Option<ReadPass>,
 }
 
-/// The consumers of one batch of a source.
+/// The consumers of one attempt to forward a batch.
 struct SourceConsumers {
+    attempt: Option<ReadAttempt>,
     outputs: SharedFanout,
     last_queued: Arc<Mutex<Option<Instant>>>,
     /// Whether the batch may wait for space in a queue.
@@ -58,8 +61,11 @@ struct SourceConsumers {
 impl Consumer for SourceConsumers {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let outputs = self.outputs.current();
-            let mut staged = outputs.consume(batch).await?;
+            let consumed = async { self.outputs.current().consume(batch).await };
+            let mut staged = match &self.attempt {
+                Some(attempt) => attempt.run(consumed).await.ok_or_else(pass_revoked)??,
+                None => consumed.await?,
+            };
             staged.blocks_on_overflow &= self.may_wait;
             if staged
                 .roles
@@ -71,6 +77,11 @@ impl Consumer for SourceConsumers {
             Ok(staged)
         })
     }
+}
+
+fn pass_revoked() -> Refusal {
+    let message = "the configuration changed while the lines were in flight";
+    Refusal::unavailable("stopping", message)
 }
 
 /// The number of lines that a source dropped itself, by reason.
@@ -123,6 +134,7 @@ impl SourceOutput {
             uses_default_tenant: false,
             batch_items: 0,
             last_queued: Arc::default(),
+            pass: None,
         }
     }
 
@@ -141,6 +153,15 @@ impl SourceOutput {
         Self {
             intake: self.intake.clone().without_backpressure(),
             ..self.clone()
+        }
+    }
+
+    /// The same output for a log reader. Lines wait while `pass` is not valid.
+    #[must_use]
+    pub fn with_pass(self, pass: ReadPass) -> Self {
+        Self {
+            pass: Some(pass),
+            ..self
         }
     }
 
@@ -285,6 +306,35 @@ impl SourceOutput {
         attached: &AttachedState,
         may_wait: bool,
     ) -> Result<(), Refusal> {
+        loop {
+            let attempt = match &self.pass {
+                Some(pass) if may_wait => Some(pass.enter().await),
+                Some(pass) => Some(pass.try_enter().await.ok_or_else(pass_revoked)?),
+                None => None,
+            };
+            let submitted = self.submit_once(payload, attached, may_wait, attempt);
+            let Err(refusal) = submitted.await else {
+                return Ok(());
+            };
+            match refusal.kind {
+                RefusalKind::Unavailable { retry_after }
+                | RefusalKind::Throttled { retry_after }
+                    if may_wait =>
+                {
+                    sleep(retry_after).await
+                }
+                _ => return Err(refusal),
+            }
+        }
+    }
+
+    async fn submit_once(
+        &self,
+        payload: &Payload,
+        attached: &AttachedState,
+        may_wait: bool,
+        attempt: Option<ReadAttempt>,
+    ) -> Result<AcceptedBatch, Refusal> {
         let mut effects = CommitEffects::default();
         let no_tenant = Tenant::default();
         for (reason, items) in &attached.drops {
@@ -298,6 +348,7 @@ impl SourceOutput {
         }
         let with: Arc<dyn Consumer> = Arc::new(CommitEffectsConsumer {
             consumer: SourceConsumers {
+                attempt,
                 outputs: self.outputs.clone(),
                 last_queued: self.last_queued.clone(),
                 may_wait,
@@ -305,47 +356,33 @@ impl SourceOutput {
             appends: Vec::new(),
             effects,
         });
-        loop {
-            let default_tenant = self.default_tenant();
-            let source = default_tenant
-                .is_some()
-                .then(|| TenantSource::Default.to_pair());
-            let tenant = default_tenant
-                .filter(|tenant| !tenant.is_none())
-                .or_else(|| self.tenant.clone());
-            let has_tenant = tenant.is_some();
+        let default_tenant = self.default_tenant();
+        let source = default_tenant
+            .is_some()
+            .then(|| TenantSource::Default.to_pair());
+        let tenant = default_tenant
+            .filter(|tenant| !tenant.is_none())
+            .or_else(|| self.tenant.clone());
+        let has_tenant = tenant.is_some();
 
-            let context = BatchContext {
-                tenant: tenant.unwrap_or_default(),
-                metadata: RequestMetadata::new(source),
-                reservation: attached.reservation.clone(),
-                is_combined: !may_wait,
-                source_batch_items: self.batch_items,
-                ..BatchContext::default()
-            };
-            let batch = Batch {
-                context,
-                payload: payload.clone(),
-            };
-            let submitted = if has_tenant {
-                Box::pin(self.admit(with.clone(), batch, attached)).await
-            } else {
-                self.intake
-                    .submit_counting(&*with, batch, attached.notes.clone())
-                    .await
-            };
-            let Err(refusal) = submitted else {
-                return Ok(());
-            };
-            match refusal.kind {
-                RefusalKind::Unavailable { retry_after }
-                | RefusalKind::Throttled { retry_after }
-                    if may_wait =>
-                {
-                    sleep(retry_after).await
-                }
-                _ => return Err(refusal),
-            }
+        let context = BatchContext {
+            tenant: tenant.unwrap_or_default(),
+            metadata: RequestMetadata::new(source),
+            reservation: attached.reservation.clone(),
+            is_combined: !may_wait,
+            source_batch_items: self.batch_items,
+            ..BatchContext::default()
+        };
+        let batch = Batch {
+            context,
+            payload: payload.clone(),
+        };
+        if has_tenant {
+            Box::pin(self.admit(with, batch, attached)).await
+        } else {
+            self.intake
+                .submit_counting(&*with, batch, attached.notes.clone())
+                .await
         }
     }
 

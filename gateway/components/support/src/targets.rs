@@ -2,11 +2,13 @@
 
 mod feed;
 mod lookup;
+mod reader_feed;
 mod tasks;
 
 use engine::{discovery::Target, graph::ComponentContext};
 pub use feed::{TargetFeed, TargetList, TargetSubscription};
 pub use lookup::TargetLookup;
+pub use reader_feed::{ListVersion, ReaderSubscription};
 pub use tasks::TargetTasks;
 
 /// Reports an empty list, or the targets that lack `label`.

@@ -18,6 +18,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     task::Poll,
+    time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -26,7 +27,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{RemovedReaders, TargetSupply};
+use super::{RemovedReaders, TargetSupply, builder::RETENTION_MAX};
 
 /// What a log reader reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +64,12 @@ pub enum ReaderEnd {
     ItemRemoved,
 }
 
+/// How long a removed source keeps its files open for a successor, whose discovery may be pending.
+pub const ADOPTION_TIMEOUT: Duration = RETENTION_MAX.saturating_add(Duration::from_secs(15));
+
 /// Shows that a source may still take over the open files of a stopped one.
-#[derive(Clone, Debug)]
-pub struct AdoptionToken {
+#[derive(Debug)]
+pub(super) struct AdoptionToken {
     _receiver: watch::Receiver<()>,
 }
 
@@ -127,7 +131,7 @@ pub struct ReloadGate {
     pub(super) state: watch::Sender<GateState>,
     /// Has one receiver for each batch in flight.
     pub(super) attempts: watch::Sender<()>,
-    /// Held on the reader's behalf until it notices a new revision.
+    /// Held from the reader's start until it has taken over the open files that it needs.
     adoption: Mutex<Option<AdoptionToken>>,
 }
 
@@ -216,14 +220,13 @@ impl ReloadGate {
         Some(predecessors)
     }
 
-    /// Returns a token to hold until the reader knows which open files it takes over.
-    pub fn begin_adoption(&self) -> AdoptionToken {
+    /// Records that the reader has taken over all open files that it needs.
+    pub fn end_adoption(&self) {
         let _swap = self.registry.swap.read();
-        let reserved = self.adoption.lock().take();
-        reserved.unwrap_or_else(|| self.registry.adoption_token())
+        *self.adoption.lock() = None;
     }
 
-    /// Completes when no source in the process holds an [`AdoptionToken`].
+    /// Completes when no reader in the process may take over open files any more.
     pub async fn adoptions_ended(&self) {
         self.registry.adoptions.closed().await;
     }
@@ -278,7 +281,7 @@ impl ReadPass {
     }
 
     /// Waits until a batch may be forwarded.
-    pub async fn enter(&self) -> ReadAttempt<'_> {
+    pub async fn enter(&self) -> ReadAttempt {
         loop {
             let mut states = self.gate.state.subscribe();
             let mut renewals = self.revision.subscribe();
@@ -298,7 +301,7 @@ impl ReadPass {
     }
 
     /// Like [`Self::enter`], but returns `None` if the pass is revoked.
-    pub async fn try_enter(&self) -> Option<ReadAttempt<'_>> {
+    pub async fn try_enter(&self) -> Option<ReadAttempt> {
         loop {
             // Counted first, so that the engine either sees the attempt or has closed the gate.
             let in_flight = self.gate.attempts.subscribe();
@@ -307,7 +310,7 @@ impl ReadPass {
                 return own
                     .is_none_or(|own| own == revision)
                     .then_some(ReadAttempt {
-                        gate: &self.gate,
+                        gate: self.gate.clone(),
                         revision,
                         _in_flight: in_flight,
                     });
@@ -323,13 +326,13 @@ impl ReadPass {
 
 /// One attempt to commit a batch. A configuration change waits for it, but only briefly.
 #[derive(Debug)]
-pub struct ReadAttempt<'a> {
-    gate: &'a ReloadGate,
+pub struct ReadAttempt {
+    gate: Arc<ReloadGate>,
     revision: ConfigRevision,
     _in_flight: watch::Receiver<()>,
 }
 
-impl ReadAttempt<'_> {
+impl ReadAttempt {
     /// Runs `pipeline`, but never after a configuration change that may have removed its lines'
     /// target. Returns `None` in that case.
     pub async fn run<T>(&self, pipeline: impl Future<Output = T>) -> Option<T> {
@@ -352,8 +355,6 @@ impl ReadAttempt<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;

@@ -259,6 +259,51 @@ impl<D: FileSystem> Tailer<D> {
         self.part.as_ref().map_or(0, |part| part.stat.size)
     }
 
+    /// Returns the bytes on disk that follow the read position, in all open files.
+    #[must_use]
+    pub fn unread_bytes(&self) -> u64 {
+        let unread = |part: &LogFile<D>| {
+            if part.text.is_compressed() {
+                // The offset refers to the decompressed content.
+                part.stat.size * u64::from(!part.is_done())
+            } else {
+                part.stat.size.saturating_sub(part.position().offset)
+            }
+        };
+        let opened = self.part.iter().chain(&self.late).map(unread);
+        let held = self.held.iter().map(|(text, stat)| {
+            let current = self.disk.stat_open(text.file());
+            current.map_or(stat.size, |current| current.size)
+        });
+        opened.chain(held).sum()
+    }
+
+    /// Moves the tailer to another group. It must not have left.
+    pub fn set_registry(&mut self, known: &Arc<FileRegistry>) {
+        if Arc::ptr_eq(&self.known, known) {
+            return;
+        }
+        self.known.remove_log(&self.real);
+        known.add_log(&self.real);
+        if let Some(part) = &self.part {
+            self.known.leave(part.position(), &self.path, false);
+            known.enter(&part.stat, &self.path);
+            known.read(part.end());
+        }
+        self.known = known.clone();
+    }
+
+    /// After [`Self::leave`], makes the group treat the lines after `delivered` as unread. They end at
+    /// the positions in `undelivered`, one for each file.
+    pub fn mark_unread(&self, undelivered: &[ReadPosition], delivered: Option<ReadPosition>) {
+        for position in undelivered {
+            self.known.forget(position);
+        }
+        if let Some(delivered) = delivered {
+            self.known.remember(delivered);
+        }
+    }
+
     /// Returns whether there may be data to read. For an idle log this costs one `stat`.
     pub fn poll(&mut self, now: u64) -> bool {
         let has_late = self.poll_finished_files(now);

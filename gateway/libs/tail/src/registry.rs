@@ -170,6 +170,20 @@ impl FileRegistry {
         self.0.lock().remember(position);
     }
 
+    /// Removes a position whose lines were read but not delivered, so that they are read again.
+    pub(crate) fn forget(&self, position: &ReadPosition) {
+        let state = &mut *self.0.lock();
+        let file = state.files.get(&position.file);
+        if file.is_some_and(|file| file.reader.is_none()) {
+            state.files.remove(&position.file);
+        }
+        if let Some(positions) = state.texts.get_mut(&position.text_key()) {
+            let count = positions.len();
+            positions.retain(|known| known.file != position.file);
+            state.texts_count -= count - positions.len();
+        }
+    }
+
     /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
     /// useful only while the file exists.
     pub(crate) fn leave(&self, position: ReadPosition, log: &Arc<Path>, exists: bool) -> bool {

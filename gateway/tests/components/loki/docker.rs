@@ -9,8 +9,10 @@ use axum::{
     http::{Response, StatusCode},
 };
 use parking_lot::Mutex;
-use test_support::{Gateway, ReceiverGateway, free_port, http_request, loki::Loki};
+use test_support::{Gateway, ReceiverGateway, eventually, free_port, loki::Loki};
 use tokio::task::JoinSet;
+
+use super::file_changes::reload_with;
 
 /// A container in the mock engine.
 #[derive(Clone, Default)]
@@ -193,36 +195,122 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     assert_eq!(lines("stderr"), BTreeSet::from(of_error));
 }
 
-#[tokio::test]
-async fn removed_container_is_read_to_its_end() {
-    let directory = tempfile::tempdir().unwrap();
-    let (loki, address) = Loki::start().await;
-    let socket = directory.path().join("d.sock");
-    let container = MockContainer::default();
-    let mut tasks = JoinSet::new();
-    container.listen(&socket, &mut tasks);
-    let config = format!(
-        r#"loki.source.docker "in" {{
-            host = "unix://{}"
-            targets = [{{ __meta_docker_container_id = "abc", app = "shop" }}]
-            forward_to = [loki.write.out.receiver]
-        }}
-        loki.write "out" {{
-            endpoint {{ url = "http://{address}/loki/api/v1/push" }}
-        }}"#,
-        socket.display()
-    );
-    container.print(1, 1, "first words");
-    let gateway = Gateway::start(directory.path(), &config, &[])
-        .await
-        .unwrap();
-    loki.until_lines(1).await;
+/// A gateway that has read the first line of the container whose ID is in a file.
+struct DockerAgent {
+    directory: tempfile::TempDir,
+    loki: Loki,
+    container: MockContainer,
+    config: String,
+    _tasks: JoinSet<()>,
+}
 
-    container.print(1, 2, "last words");
-    let replaced = config.replace("\"abc\"", "\"other\"");
-    std::fs::write(directory.path().join("config.alloy"), replaced).unwrap();
-    let response = http_request(&gateway.admin, http::Method::POST, "/-/reload", &[], "");
-    assert_eq!(response.await.unwrap().0, 200);
-    loki.until_lines(2).await;
-    assert_eq!(loki.stream("", "{app=\"shop\"}")[1].1, "last words");
+impl DockerAgent {
+    async fn start(edit: impl Fn(String) -> String) -> (Self, Gateway) {
+        let directory = tempfile::tempdir().unwrap();
+        let (loki, address) = Loki::start().await;
+        let socket = directory.path().join("d.sock");
+        let container = MockContainer::default();
+        let mut tasks = JoinSet::new();
+        container.listen(&socket, &mut tasks);
+        let id = directory.path().join("id");
+        std::fs::write(&id, "abc").unwrap();
+        let source = edit(format!(
+            r#"loki.source.docker "in" {{
+                host = "unix://{}"
+                targets = [{{ __meta_docker_container_id = local.file.id.content, app = "shop" }}]
+                forward_to = [loki.write.out.receiver]
+            }}"#,
+            socket.display()
+        ));
+        let config = format!(
+            r#"{source}
+            local.file "id" {{
+                filename = {id:?}
+                detector = "poll"
+                poll_frequency = "50ms"
+            }}
+            loki.write "out" {{
+                endpoint {{ url = "http://{address}/loki/api/v1/push" }}
+            }}"#
+        );
+        container.print(1, 1, "first words");
+        let flags = ["--stability.level=experimental"];
+        let gateway = Gateway::start(directory.path(), &config, &flags)
+            .await
+            .unwrap();
+        loki.until_lines(1).await;
+        (
+            Self {
+                directory,
+                loki,
+                container,
+                config,
+                _tasks: tasks,
+            },
+            gateway,
+        )
+    }
+
+    async fn reload(&self, gateway: &Gateway, from: &str, to: &str) {
+        reload_with(
+            gateway,
+            self.directory.path(),
+            &self.config.replace(from, to),
+        )
+        .await;
+    }
+
+    async fn assert_both_lines_arrive_once(&self, gateway: Gateway, labels: &str) {
+        eventually(async || {
+            let lines = self.loki.stream("", labels);
+            lines.iter().any(|(_, line, _)| line == "last words")
+        })
+        .await;
+        gateway.end().await.unwrap();
+        assert_eq!(self.loki.lines(), 2);
+    }
+}
+
+#[tokio::test]
+async fn container_that_discovery_removes_is_read_to_its_end() {
+    let in_foreach = |source: String| {
+        let source = source.replace("local.file.id.content", "each");
+        format!(
+            "foreach \"ids\" {{\n collection = [local.file.id.content]\n var = \"each\"\n template {{\n{source}\n}}\n}}"
+        )
+    };
+    for edit in [std::convert::identity, in_foreach] {
+        let (agent, gateway) = DockerAgent::start(edit).await;
+        agent.container.print(1, 2, "last words");
+        std::fs::write(agent.directory.path().join("id"), "other").unwrap();
+        agent
+            .assert_both_lines_arrive_once(gateway, "{app=\"shop\"}")
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn container_that_a_reload_removes_stops_and_keeps_its_position() {
+    let (agent, gateway) = DockerAgent::start(|source| source).await;
+    agent
+        .reload(&gateway, "local.file.id.content", "\"other\"")
+        .await;
+    agent.container.print(1, 2, "last words");
+    let page = "/component/loki.source.docker.in";
+    gateway.until(page, "does not exist").await.unwrap();
+
+    agent.reload(&gateway, "shop", "returned").await;
+    agent
+        .assert_both_lines_arrive_once(gateway, "{app=\"returned\"}")
+        .await;
+}
+
+#[tokio::test]
+async fn renamed_docker_source_continues_at_its_positions() {
+    let (agent, gateway) = DockerAgent::start(|source| source).await;
+    agent.reload(&gateway, "\"in\"", "\"renamed\"").await;
+    agent.container.print(1, 2, "last words");
+    agent
+        .assert_both_lines_arrive_once(gateway, "{app=\"shop\"}")
+        .await;
 }

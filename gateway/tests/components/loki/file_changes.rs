@@ -1,6 +1,10 @@
 //! Both file readers through target changes, reloads, renames and shutdowns.
 
-use std::{fs, io::Write, path::PathBuf};
+use std::{
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+};
 
 use http::Method;
 use test_support::{
@@ -133,14 +137,7 @@ impl AgentHost {
     }
 
     async fn reload(&self, gateway: &Gateway, label: &str) {
-        fs::write(
-            self.directory.path().join("config.alloy"),
-            self.config(label),
-        )
-        .unwrap();
-        let response = http_request(&gateway.admin, Method::POST, "/-/reload", &[], "");
-        let (status, text) = response.await.unwrap();
-        assert_eq!(status, 200, "{text}");
+        reload_with(gateway, self.directory.path(), &self.config(label)).await;
     }
 
     /// Writes lines of the tenant `job` until its queue refuses one. Returns their number.
@@ -165,6 +162,13 @@ impl AgentHost {
     }
 }
 
+pub(super) async fn reload_with(gateway: &Gateway, directory: &Path, config: &str) {
+    fs::write(directory.join("config.alloy"), config).unwrap();
+    let response = http_request(&gateway.admin, Method::POST, "/-/reload", &[], "");
+    let (status, text) = response.await.unwrap();
+    assert_eq!(status, 200, "{text}");
+}
+
 async fn until_open_files(gateway: &Gateway, count: usize) {
     let row = format!(
         "files_active_total{{component_id=\"loki.source.file.a\",component_path=\"/\"}} {count}"
@@ -172,7 +176,7 @@ async fn until_open_files(gateway: &Gateway, count: usize) {
     gateway.until("/metrics", &row).await.unwrap();
 }
 
-async fn ledger_count(gateway: &Gateway, labels: &str) -> usize {
+pub(super) async fn ledger_count(gateway: &Gateway, labels: &str) -> usize {
     let (_, metrics) = gateway.get("/metrics").await.unwrap();
     let rows = metrics
         .lines()
@@ -338,20 +342,46 @@ async fn renamed_source_takes_over_a_blocked_file_that_was_replaced() {
 
 #[tokio::test]
 async fn removed_target_keeps_its_unterminated_line_whole() {
-    let mut host = AgentHost::new(FileReader::Loki, false).await;
+    let host = AgentHost::new(FileReader::Loki, false).await;
     host.append("completed", "first\nhalf");
     host.append("deleted", "first\nlast");
-    let gateway = host.start("a", "1m").await;
+    let pattern = host.directory.path().join("pattern");
+    fs::write(&pattern, host.path("*").to_str().unwrap()).unwrap();
+    let config = host.config("a").replace(
+        &format!("{:?}", host.path("*")),
+        "local.file.pattern.content",
+    );
+    let config = format!(
+        r#"{config}
+        local.file "pattern" {{
+            filename = {pattern:?}
+            detector = "poll"
+            poll_frequency = "50ms"
+        }}"#
+    );
+    let flags = ["--stability.level=experimental"];
+    let gateway = Gateway::start(host.directory.path(), &config, &flags)
+        .await
+        .unwrap();
     host.loki.until_lines(2).await;
 
-    host.jobs = &[];
-    host.reload(&gateway, "a").await;
+    // The line of the new pattern shows that the reader has the new targets.
+    fs::write(host.directory.path().join("next.log"), "next\n").unwrap();
+    fs::write(
+        &pattern,
+        host.directory.path().join("next.log").to_str().unwrap(),
+    )
+    .unwrap();
+    host.loki.until_lines(3).await;
     fs::remove_file(host.path("deleted")).unwrap();
-    until_open_files(&gateway, 1).await;
+    until_open_files(&gateway, 2).await;
     host.append("completed", " a line\n");
-    until_open_files(&gateway, 0).await;
+    until_open_files(&gateway, 1).await;
     gateway.end().await.unwrap();
-    assert_eq!(host.received(), ["first", "first", "half a line", "last"]);
+    assert_eq!(
+        host.received(),
+        ["first", "first", "half a line", "last", "next"]
+    );
 }
 
 #[tokio::test]

@@ -6,10 +6,12 @@ use axum::{body::Body, http::Response};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use test_support::{
-    Gateway, ReceiverGateway, eventually, free_port, http_request,
+    Gateway, ReceiverGateway, eventually, free_port,
     kubernetes::{Instead, MockApiServer, gone},
     loki::{Loki, ResponseMode},
 };
+
+use super::{file_changes::reload_with, removed_targets::unread_bytes};
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 const EVENTS: &str = "/api/v1/namespaces/shop/events";
@@ -148,51 +150,132 @@ async fn pod_lines_are_read_once_across_failures() {
     assert!(gateway.wait_for_text(&page, ended).await);
 }
 
+/// A gateway that reads the pod named in a file, and whose reader is blocked by a full queue.
+struct BlockedPodReader {
+    directory: tempfile::TempDir,
+    loki: Loki,
+    api: MockApiServer,
+    config: String,
+    written: usize,
+}
+
+impl BlockedPodReader {
+    async fn start(edit: impl Fn(String) -> String) -> (Self, Gateway) {
+        let directory = tempfile::tempdir().unwrap();
+        let (loki, address) = Loki::start().await;
+        loki.set(ResponseMode::Down);
+        let api = MockApiServer::start().await;
+        api.begin(POD);
+        let name = directory.path().join("pod");
+        std::fs::write(&name, "web").unwrap();
+        let source = edit(pod_source(&api).replace("\"web\"", "local.file.pod.content"));
+        let source = format!(
+            "{source}\nlocal.file \"pod\" {{\n filename = {name:?}\n detector = \"poll\"\n poll_frequency = \"50ms\"\n}}"
+        );
+        let queue = "max_backoff_period = \"500ms\"\nbatch_size = \"350B\"\nqueue_config {\ncapacity = \"350B\"\nblock_on_overflow = false\n}\nbatch_wait";
+        let config = configuration(&source, &address).replace("batch_wait", queue);
+        let flags = ["--stability.level=experimental"];
+        let gateway = Gateway::start(directory.path(), &config, &flags)
+            .await
+            .unwrap();
+        let mut written = 0;
+        let is_full = async || {
+            written += 1;
+            api.write(POD, time_at(written), &"x".repeat(600));
+            let (_, metrics) = gateway.get("/metrics").await.unwrap();
+            metrics
+                .lines()
+                .any(|row| row.contains("reason=\"queue_full\"") && !row.ends_with(" 0"))
+        };
+        assert!(test_support::wait_until(is_full).await);
+        api.write(POD, time_at(written), "last words");
+        let written = usize::try_from(written).unwrap() + 1;
+        (
+            Self {
+                directory,
+                loki,
+                api,
+                config,
+                written,
+            },
+            gateway,
+        )
+    }
+
+    /// Replaces the pod with another one, without a reload.
+    async fn discover_other_pod(&self) {
+        std::fs::write(self.directory.path().join("pod"), "other").unwrap();
+        eventually(async || {
+            let requests = self.api.requests(false);
+            requests.iter().any(|(path, ..)| path.ends_with("/other"))
+        })
+        .await;
+        self.api.write(POD, Timestamp::now(), "after the removal");
+    }
+
+    async fn reload(&self, gateway: &Gateway, from: &str, to: &str) {
+        assert!(self.config.contains(from));
+        reload_with(
+            gateway,
+            self.directory.path(),
+            &self.config.replace(from, to),
+        )
+        .await;
+    }
+
+    async fn assert_each_line_arrives_once(&self, gateway: Gateway) {
+        self.loki.set(ResponseMode::Well);
+        self.loki.until_lines(self.written).await;
+        gateway.end().await.unwrap();
+        assert_eq!(self.loki.lines(), self.written);
+    }
+}
+
 #[tokio::test]
 async fn removed_pod_is_read_up_to_its_removal_despite_a_full_queue() {
-    let directory = tempfile::tempdir().unwrap();
-    let (loki, address) = Loki::start().await;
-    loki.set(ResponseMode::Down);
-    let api = MockApiServer::start().await;
-    api.begin(POD);
-    let queue = "max_backoff_period = \"500ms\"\nbatch_size = \"350B\"\nqueue_config {\ncapacity = \"350B\"\nblock_on_overflow = false\n}\nbatch_wait";
-    let config = configuration(&pod_source(&api), &address).replace("batch_wait", queue);
-    let flags = ["--stability.level=experimental"];
-    let gateway = Gateway::start(directory.path(), &config, &flags)
-        .await
-        .unwrap();
-    let mut written = 0;
-    let is_full = async || {
-        written += 1;
-        api.write(POD, time_at(written), &"x".repeat(600));
-        let (_, metrics) = gateway.get("/metrics").await.unwrap();
-        metrics
-            .lines()
-            .any(|row| row.contains("reason=\"queue_full\"") && !row.ends_with(" 0"))
-    };
-    assert!(test_support::wait_until(is_full).await);
-    api.write(POD, time_at(written), "last words");
+    for (from, to) in [
+        ("app = \"shop\"", "app = \"store\""),
+        ("client {", "clustering { enabled = false }\nclient {"),
+    ] {
+        let (reader, gateway) = BlockedPodReader::start(|source| source).await;
+        reader.discover_other_pod().await;
+        reader.reload(&gateway, from, to).await;
+        reader.loki.set(ResponseMode::Well);
+        reader.loki.until_lines(reader.written).await;
+        eventually(async || reader.api.readers(POD) == 0).await;
+        reader.assert_each_line_arrives_once(gateway).await;
+    }
+}
 
-    let replaced = config.replace("\"web\"", "\"other\"");
-    std::fs::write(directory.path().join("config.alloy"), replaced).unwrap();
-    let response = http_request(&gateway.admin, http::Method::POST, "/-/reload", &[], "");
-    assert_eq!(response.await.unwrap().0, 200);
-    gateway
-        .until(
-            "/component/loki.source.kubernetes.in",
-            "has ended or does not exist",
+#[tokio::test]
+async fn pod_of_a_removed_foreach_item_is_read_up_to_its_removal() {
+    let in_foreach = |source: String| {
+        let source = source.replace("local.file.pod.content", "each");
+        format!(
+            "foreach \"pods\" {{\n collection = [local.file.pod.content]\n var = \"each\"\n template {{\n{source}\n}}\n}}"
         )
-        .await
-        .unwrap();
-    api.write(POD, Timestamp::now(), "after the removal");
+    };
+    let (reader, gateway) = BlockedPodReader::start(in_foreach).await;
+    reader.discover_other_pod().await;
+    reader.assert_each_line_arrives_once(gateway).await;
+}
 
-    loki.set(ResponseMode::Well);
-    eventually(async || api.readers(POD) == 0).await;
-    let expected = usize::try_from(written).unwrap() + 1;
-    loki.until_lines(expected).await;
-    gateway.end().await.unwrap();
-    let labels = "{app=\"shop\", instance=\"shop/web:main\", job=\"loki.source.kubernetes.in\"}";
-    assert_eq!(received_lines(&loki, labels).len(), expected);
+#[tokio::test]
+async fn pod_that_a_reload_removes_stops_and_keeps_its_position() {
+    let (reader, gateway) = BlockedPodReader::start(|source| source).await;
+    reader
+        .reload(&gateway, "local.file.pod.content", "\"other\"")
+        .await;
+    eventually(async || reader.api.readers(POD) == 0 && unread_bytes(&gateway).await > 0).await;
+    reload_with(&gateway, reader.directory.path(), &reader.config).await;
+    reader.assert_each_line_arrives_once(gateway).await;
+}
+
+#[tokio::test]
+async fn renamed_pod_source_continues_at_its_positions() {
+    let (reader, gateway) = BlockedPodReader::start(|source| source).await;
+    reader.reload(&gateway, "\"in\"", "\"renamed\"").await;
+    reader.assert_each_line_arrives_once(gateway).await;
 }
 
 fn error_response(code: u16) -> Response<Body> {

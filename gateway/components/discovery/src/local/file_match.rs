@@ -10,7 +10,9 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
-    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, UpdateResult,
+    },
 };
 use parking_lot::Mutex;
 use support::{
@@ -94,11 +96,12 @@ impl graph::Component for Component {
     }
 
     fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
-        self.path_targets.prepare_update(
+        let update = self.path_targets.prepare_update(
             &change,
             |arguments| &mut arguments.path_targets,
             |_| Ok(None),
-        )
+        )?;
+        Ok(update.map(ComponentUpdate::with_delayed_exports))
     }
 
     fn exports(&self) -> Exports {
@@ -109,6 +112,10 @@ impl graph::Component for Component {
 
     fn has_pending_exports(&self) -> bool {
         self.exported.lock().1
+    }
+
+    fn targets_of_paths(&self, paths: &[String], _: &[Target]) -> Vec<Target> {
+        LabeledPattern::targets_of_paths(&self.path_targets.listed(), &[], paths)
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -22,6 +22,7 @@
 //! ```
 
 mod container;
+mod lifecycle;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -29,29 +30,35 @@ use std::{
     time::Duration,
 };
 
-use container::{ContainerTailer, StreamLabels, position_keys, stream_labels};
+use container::{StreamLabels, position_keys, stream_labels};
 use docker_client::{DockerHost, unused};
 use engine::{
     discovery::Target,
-    graph::{self, ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, Health, ReaderEnd, UpdateResult,
+    },
     relabel::RelabelRules,
 };
-use parking_lot::Mutex;
+use lifecycle::ContainerList;
 use prometheus_client::metrics::counter::Counter;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     component_metrics::counter,
-    files::incomplete_logs_counter,
     receivers::loki::fanout,
     shared_fanout::SharedFanout,
-    targets::{TargetFeed, TargetList, TargetTasks, report_unusable},
+    targets::{ReaderSubscription, TargetFeed, TargetList, TargetTasks, report_unusable},
 };
 use syntax::{Object, Value};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::LogsReceiver, positions::PositionStore, positions_file, removal::TargetRemoval,
+    super::LogsReceiver,
+    inheritance::InheritedPositions,
+    positions::PositionStore,
+    positions_file,
+    removal::{UnreadCounters, item_interrupted},
     source_output::SourceOutput,
 };
 
@@ -63,6 +70,9 @@ const REMOVED_MAX: usize = 1000;
 
 /// The limit while discovery is pending, when any container may return.
 const UNDISCOVERED_MAX: usize = 100_000;
+
+/// The names of the numbers of a position.
+const NUMBER_NAMES: [&str; 2] = ["time", "lines"];
 
 /// Arguments of `loki.source.docker`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -154,10 +164,11 @@ struct SharedState {
     output: SourceOutput,
     entries: Counter,
     errors: Counter,
-    incomplete_logs: Counter,
-    /// The IDs of the containers that have a target.
-    listed: Mutex<BTreeSet<String>>,
-    component_stop: CancellationToken,
+    unread: UnreadCounters,
+    inherited: Arc<InheritedPositions<2>>,
+    list: watch::Sender<ContainerList>,
+    /// Stops the readers of removed containers too.
+    interrupt: CancellationToken,
 }
 
 impl graph::Component for Component {
@@ -214,7 +225,8 @@ impl graph::Component for Component {
         let log = self.ctx.services().wal().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = &SharedState {
-            positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,
+            positions: PositionStore::open(&log, self.ctx.id(), NUMBER_NAMES).await?,
+            inherited: InheritedPositions::load(&self.ctx, NUMBER_NAMES).await,
             imported: self.imported().await?,
             output: SourceOutput::to(&self.ctx, self.outputs.clone()),
             entries: metric(
@@ -225,27 +237,43 @@ impl graph::Component for Component {
                 "loki_source_docker_target_parsing_errors",
                 "Container log messages that could not be parsed",
             ),
-            incomplete_logs: incomplete_logs_counter(&self.ctx),
-            listed: Mutex::default(),
-            component_stop: stop.clone(),
+            unread: UnreadCounters::new(&self.ctx),
+            list: watch::Sender::default(),
+            interrupt: CancellationToken::new(),
             component: self.clone(),
         };
-        let mut readers =
-            TargetTasks::new(|id, labels, stop| Box::pin(shared.read(id, labels, stop)));
+        let mut readers = TargetTasks::new(|id, labels, stop| shared.read(id, labels, stop));
 
-        let mut lists = self.feed.subscribe();
+        let mut lists = ReaderSubscription::new(&self.feed, &self.ctx);
         loop {
             let list = tokio::select! {
                 () = stop.cancelled() => break,
                 error = readers.run() => return Err(error),
                 list = lists.next_list() => list,
             };
-            let containers = self.label_containers(&list);
-            *shared.listed.lock() = containers.keys().cloned().collect();
+            let listed = self.list_containers(&list);
+            let containers = self.label_containers(&listed);
+            let finishing = shared.set_list(listed, list.version);
+            if !finishing.is_empty() {
+                // They start as targets that are removed at once.
+                let mut all = self.label_containers(&finishing);
+                all.extend(containers.clone());
+                readers.set(all);
+            }
             readers.set(containers);
             shared.evict_positions(readers.keys(), list.is_pending);
         }
-        readers.stop().await
+
+        let mut stopped = Box::pin(readers.stop());
+        if self.ctx.reload_gate().end() == Some(ReaderEnd::ItemRemoved) {
+            shared.list.send_modify(|list| list.targets.clear());
+            tokio::select! {
+                result = &mut stopped => return result,
+                () = item_interrupted(&self.ctx) => {}
+            }
+        }
+        shared.interrupt.cancel();
+        stopped.await
     }
 }
 
@@ -259,8 +287,18 @@ impl Component {
         Ok((arguments == self.arguments).then_some(client))
     }
 
-    /// Returns the labels of each container, and reports the targets that name none.
-    fn label_containers(&self, list: &TargetList<HttpClient>) -> BTreeMap<String, StreamLabels> {
+    fn label_containers(
+        &self,
+        targets: &BTreeMap<String, Target>,
+    ) -> BTreeMap<String, StreamLabels> {
+        let targets = targets.iter();
+        targets
+            .map(|(id, target)| (id.clone(), stream_labels(&self.arguments, target)))
+            .collect()
+    }
+
+    /// Returns the target of each container, and reports the targets that name none.
+    fn list_containers(&self, list: &TargetList<HttpClient>) -> BTreeMap<String, Target> {
         let mut containers = containers_by_id(&list.retained);
         containers.extend(containers_by_id(&list.listed));
         if containers.is_empty() && !list.listed.is_empty() {
@@ -272,7 +310,7 @@ impl Component {
         }
         containers
             .into_iter()
-            .map(|(id, target)| (id.to_owned(), stream_labels(&self.arguments, target)))
+            .map(|(id, target)| (id.to_owned(), target.clone()))
             .collect()
     }
 
@@ -289,39 +327,6 @@ impl Component {
 }
 
 impl SharedState {
-    /// Reads a container until `stop` is cancelled, or to its end if its target was removed.
-    async fn read(
-        &self,
-        id: String,
-        labels: StreamLabels,
-        stop: CancellationToken,
-    ) -> Result<(), ComponentError> {
-        let removal = TargetRemoval::default();
-        let mut tailer = ContainerTailer::new(self, &id, labels, &removal)?;
-        let is_removed = || !self.listed.lock().contains(&id);
-        let stopped = async {
-            stop.cancelled().await;
-            if is_removed() {
-                removal.start();
-                self.component_stop
-                    .run_until_cancelled(removal.timed_out())
-                    .await;
-            }
-        };
-        tokio::select! {
-            () = stopped => {}
-            () = tailer.follow() => {}
-        }
-        stop.cancelled().await;
-        if is_removed() {
-            tailer.report_unread();
-        }
-        // Entries in flight can still move the positions. An empty commit waits for them, even if it
-        // fails.
-        let _ = self.component.ctx.services().wal().commit(Vec::new()).await;
-        Ok(())
-    }
-
     /// Evicts the oldest positions of removed containers beyond the limit.
     fn evict_positions<'a>(&self, present: impl Iterator<Item = &'a String>, is_pending: bool) {
         let keys: BTreeSet<u64> = present.flat_map(|id| position_keys(id)).collect();

@@ -37,7 +37,7 @@ use support::{
         FilePositions, FileTargets, GlobSearch, LabeledPattern, StartPosition, TailContext,
         TailSource, TailedFiles,
     },
-    targets::TargetFeed,
+    targets::{ReaderSubscription, TargetFeed},
 };
 use tail::TailStart;
 use tokio_util::sync::CancellationToken;
@@ -275,7 +275,7 @@ impl graph::Component for Component {
         let mut search = file_match
             .map(|block| GlobSearch::new(&[], block.ignore_older_than, block.sync_period));
         let states = self.ctx.states().publisher();
-        let mut changes = self.targets.subscribe();
+        let mut changes = ReaderSubscription::new(&self.targets, &self.ctx);
         loop {
             let files = tokio::select! {
                 () = stop.cancelled() => break,
@@ -293,8 +293,7 @@ impl graph::Component for Component {
                     continue;
                 }
             };
-            logs.follow(labeled_paths(&files.list), files.origin)
-                .await?;
+            logs.follow(labeled_paths(&files.list), &files).await?;
         }
         logs.end().await;
         Ok(())
@@ -363,6 +362,10 @@ impl TailSource for TailerContext {
 
     fn options(&self, _: &str) -> tail::TailOptions {
         self.options
+    }
+
+    fn labels(&self, target: &Target, path: &str) -> Labels {
+        entry_labels(target, path)
     }
 
     fn first(&self, path: &str, labels: &Labels) -> StartPosition {

@@ -322,7 +322,8 @@ impl JournalConverter {
         Self {
             format_as_json: arguments.format_as_json,
             labeler: EntryLabeler::new(labels, arguments.relabel_rules.clone()),
-            output: SourceOutput::new(ctx, &arguments.forward_to),
+            output: SourceOutput::new(ctx, &arguments.forward_to)
+                .with_pass(ctx.reload_gate().pass()),
             position,
             taken,
             name: String::new(),

@@ -32,7 +32,7 @@ use support::{
     receivers::loki::fanout,
     sharding::ClusteringBlock,
     shared_fanout::SharedFanout,
-    targets::{TargetFeed, TargetList},
+    targets::{ReaderSubscription, TargetFeed, TargetList},
 };
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
@@ -128,14 +128,19 @@ impl graph::Component for Component {
             outputs: self.outputs.clone(),
             from_end: false,
             clustering: arguments.clustering.as_ref(),
+            selection: String::new(),
         };
         let state = self.ctx.reload_state::<TailerState>();
         let mut readers = state.readers(&self.ctx, options).await?;
 
-        let mut lists = self.feed.subscribe();
+        let mut lists = ReaderSubscription::new(&self.feed, &self.ctx);
         let mut logged_errors = HashSet::new();
-        let mut list = lists.next_list().await;
         loop {
+            let list = tokio::select! {
+                () = stop.cancelled() => break,
+                failed = readers.work() => return Err(failed.into()),
+                list = lists.next_list() => list,
+            };
             if list.settings.client != arguments.client {
                 arguments = list.settings.clone();
                 readers.source().replace_client(&arguments.client).await?;
@@ -143,15 +148,9 @@ impl graph::Component for Component {
             let (containers, errors) = parse_containers(&list, self.ctx.id());
             self.report_errors(errors, &mut logged_errors);
             readers
-                .set(reader_targets(&containers), list.is_pending)
+                .set(reader_targets(&containers), list.is_pending, list.version)
                 .await;
             *self.containers.lock() = containers;
-
-            list = tokio::select! {
-                () = stop.cancelled() => break,
-                failed = readers.work() => return Err(failed.into()),
-                list = lists.next_list() => list,
-            };
         }
         readers.end().await;
         Ok(())

@@ -138,6 +138,7 @@ impl ReaderFactory<2> for EventSource {
         position: TargetPosition<2>,
         _: Option<watch::ReusableState>,
         load: LoadMeter,
+        _: graph::ReadPass,
     ) -> NamespaceEventWatch {
         NamespaceEventWatch::new(self.clone(), namespace.clone(), position, load)
     }
@@ -195,7 +196,8 @@ impl graph::Component for Component {
             namespaces.push(String::new());
         }
         let targets = namespaces.into_iter().map(|name| (name.clone(), name));
-        readers.set(targets.collect(), false).await;
+        let version = support::targets::ListVersion::of_instance(&self.ctx);
+        readers.set(targets.collect(), false, version).await;
         readers.run(&stop).await
     }
 }

@@ -53,6 +53,11 @@ impl<const N: usize> PendingEntries<N> {
         self.lines.is_empty()
     }
 
+    /// The size of the buffered lines, including their newlines.
+    pub(super) fn bytes(&self) -> u64 {
+        (self.bytes + self.lines.len()) as u64
+    }
+
     pub(super) fn add(&mut self, line: PendingLine<N>) {
         self.bytes += line.entry.line.len();
         self.lines.push(line);

@@ -186,7 +186,14 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let Arguments {
+            selector,
+            namespace_selector,
+            node_filter,
+            ..
+        } = &self.arguments;
         let options = TailerOptions {
+            selection: format!("{selector:?} {namespace_selector:?} {node_filter:?}"),
             server: &self.arguments.client,
             outputs: self.outputs.clone(),
             from_end: self.arguments.tail_from_end,
@@ -260,7 +267,10 @@ impl Component {
             let mut errors = reports.iter().filter_map(ReconcileReport::problem);
             report_problem(&self.ctx, status.problem().or_else(|| errors.next_back()));
             let containers = name_containers(containers);
-            readers.set(reader_targets(&containers), false).await;
+            let version = support::targets::ListVersion::of_instance(&self.ctx);
+            readers
+                .set(reader_targets(&containers), false, version)
+                .await;
             *self.found.lock() = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;

@@ -13,15 +13,13 @@ use std::{
 use engine::{
     cluster::LoadMeter,
     discovery::Target,
-    graph::{ComponentContext, ComponentError, StateKind, StateList, StatePublisher},
+    graph::{ComponentContext, ComponentError, ReadPass, StateKind, StateList, StatePublisher},
 };
 use kube::Client;
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
 use support::{
-    clock, files::incomplete_logs_counter, scrape::status::format_time, sharding::ClusteringBlock,
-    shared_fanout::SharedFanout,
+    clock, scrape::status::format_time, sharding::ClusteringBlock, shared_fanout::SharedFanout,
 };
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -46,6 +44,8 @@ pub(super) struct TailerOptions<'a> {
     /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a ClusteringBlock>,
+    /// Describes the arguments with which the component discovers its own targets.
+    pub(super) selection: String,
 }
 
 /// State shared by all tailers.
@@ -61,7 +61,6 @@ pub(super) struct PodLogSource {
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
     forbidden: StatePublisher,
     states: StateList,
-    incomplete_logs: Counter,
 }
 
 /// The status of each log that this node reads.
@@ -89,6 +88,7 @@ impl TailerStatus {
 #[derive(Default)]
 pub(super) struct TailerState {
     server: Mutex<Option<ServerArguments>>,
+    selection: Mutex<String>,
     readers: Arc<ReaderState<PodLogSource, 3>>,
     statuses: Arc<TailerStatuses>,
 }
@@ -106,6 +106,11 @@ impl TailerState {
         let before = self.server.lock().replace(options.server.clone());
         if before.is_some_and(|before| !before.has_same_server(options.server)) {
             self.readers.clear_reusable_state();
+            self.readers.stop_finishing(ctx);
+        }
+        let before = std::mem::replace(&mut *self.selection.lock(), options.selection.clone());
+        if before != options.selection {
+            self.readers.stop_finishing(ctx);
         }
         let pods = PodLogSource {
             client: Mutex::new(options.server.access()?.connect_for_logs().await?),
@@ -117,7 +122,6 @@ impl TailerState {
             statuses: self.statuses.clone(),
             forbidden: ctx.states().publisher(),
             states: ctx.states().clone(),
-            incomplete_logs: incomplete_logs_counter(ctx),
         };
         ReaderManager::new(
             ctx,
@@ -223,8 +227,9 @@ impl ReaderFactory<3> for PodLogSource {
         position: TargetPosition<3>,
         rest: Option<log::ReusableState>,
         load: LoadMeter,
+        pass: ReadPass,
     ) -> ContainerTailer {
-        ContainerTailer::new(self.clone(), container.clone(), position, rest, load)
+        ContainerTailer::new(self.clone(), container.clone(), position, rest, load, pass)
     }
 }
 

@@ -17,13 +17,17 @@ use std::{
 use bytes::Buf;
 use engine::{
     cluster::{HandlerGuard, LoadMeter, RingKey},
-    graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
+    graph::{
+        ComponentContext, ComponentError, ConfigRevision, ReadPass, ReaderEnd, StateKind,
+        StatePublisher,
+    },
 };
 use parking_lot::Mutex;
 use protos::Signal;
 use support::sharding::{
     ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
 };
+use support::targets::ListVersion;
 use tokio::{
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
@@ -33,8 +37,9 @@ use xxhash_rust::xxh64::xxh64;
 
 use self::checkpoints::{CHECKPOINT_INTERVAL, PeerCheckpoints};
 use super::{
+    inheritance::InheritedPositions,
     positions::{PositionStore, TargetPosition},
-    removal::TargetRemoval,
+    removal::{TargetRemoval, UnlistedAction, UnreadCounters, UnreadLog, item_interrupted},
 };
 
 /// Maximum number of targets per component. Each has a task and usually a connection.
@@ -63,14 +68,15 @@ pub(super) trait ReaderFactory<const N: usize>: Send + Sync + 'static {
     /// The reader of one target.
     type Reader: TargetReader;
 
-    /// Creates a reader that resumes at `position` with the previous reader's state, and reports
-    /// its load.
+    /// Creates a reader that resumes at `position` with the previous reader's state, reports
+    /// its load, and forwards with `pass`.
     fn reader(
         self: &Arc<Self>,
         target: &Self::Target,
         position: TargetPosition<N>,
         rest: Option<<Self::Reader as TargetReader>::ReusableState>,
         load: LoadMeter,
+        pass: ReadPass,
     ) -> Self::Reader;
 
     /// Whether a target that no node has read is read from its end.
@@ -87,8 +93,10 @@ pub(super) trait TargetReader: Send + 'static {
     /// Reads until the target is exhausted, or up to its removal. The future is dropped to stop it.
     fn follow(&mut self, removal: &TargetRemoval) -> impl Future<Output = ()> + Send;
 
-    /// Reports any data that the stopped reader of a removed target has left unread.
-    fn report_unread(&self) {}
+    /// What the stopped reader has left unread.
+    fn unread(&self) -> UnreadLog {
+        UnreadLog::default()
+    }
 
     /// Returns the reusable state of a stopped reader.
     fn rest(self) -> Option<Self::ReusableState>;
@@ -99,6 +107,8 @@ pub(super) struct ReaderState<S: ReaderFactory<N>, const N: usize> {
     positions: OnceLock<Arc<PositionStore<N>>>,
     /// The reusable state of stopped readers.
     reusable: Mutex<HashMap<u64, <S::Reader as TargetReader>::ReusableState>>,
+    /// The removed targets that the previous instance was reading to their end.
+    finishing: Mutex<Vec<InterruptedReader<S::Target>>>,
     /// The last known owner of each target.
     seen: Mutex<HashMap<u64, TargetOwnership>>,
     /// The time of the last ownership change.
@@ -120,6 +130,7 @@ impl<S: ReaderFactory<N>, const N: usize> Default for ReaderState<S, N> {
         Self {
             positions: OnceLock::new(),
             reusable: Mutex::default(),
+            finishing: Mutex::default(),
             seen: Mutex::default(),
             since: Mutex::new(Instant::now()),
             handoffs: Arc::default(),
@@ -133,6 +144,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderState<S, N> {
     pub(super) fn clear_reusable_state(&self) {
         self.reusable.lock().clear();
     }
+
+    /// Ends the removed targets after a configuration change that may select other ones.
+    pub(super) fn stop_finishing(&self, ctx: &ComponentContext) {
+        for InterruptedReader { reader, unread, .. } in self.finishing.lock().drain(..) {
+            UnreadCounters::new(ctx).report(&unread, &reader.removal, true);
+        }
+    }
 }
 
 /// Controls the task of a reader.
@@ -140,6 +158,23 @@ struct RunningReader<T> {
     target: T,
     stop: CancellationToken,
     removal: Arc<TargetRemoval>,
+    /// The last configuration that is known to select the target.
+    revision: ConfigRevision,
+    pass: ReadPass,
+}
+
+impl<T> RunningReader<T> {
+    fn confirm(&mut self, revision: ConfigRevision) {
+        self.revision = revision;
+        self.pass.renew(revision);
+    }
+}
+
+/// The reader of a removed target, which has stopped because its component got new arguments.
+struct InterruptedReader<T> {
+    number: u64,
+    reader: RunningReader<T>,
+    unread: UnreadLog,
 }
 
 /// The readers of a component.
@@ -148,7 +183,10 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     source: Arc<S>,
     state: Arc<ReaderState<S, N>>,
     positions: Arc<PositionStore<N>>,
+    inherited: Arc<InheritedPositions<N>>,
+    unread: UnreadCounters,
     shard: LocalShard,
+    version: ListVersion,
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
     owned: HashSet<u64>,
@@ -157,6 +195,7 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     /// Handoffs in flight.
     leaving: JoinSet<(u64, HandoffOutcome)>,
     next_checkpoint: Instant,
+    is_ending: bool,
     states: StatePublisher,
     _handlers: Option<[HandlerGuard; 2]>,
 }
@@ -181,6 +220,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             }
         };
 
+        let inherited = InheritedPositions::load(ctx, S::NAMES).await;
+
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let handlers = clustering.map(|_| {
             let inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
@@ -197,6 +238,9 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             ctx: ctx.clone(),
             source,
             positions,
+            inherited,
+            unread: UnreadCounters::new(ctx),
+            version: ListVersion::of_instance(ctx),
             shard: LocalShard::new(ctx, clustering),
             state,
             targets: HashMap::new(),
@@ -205,6 +249,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
             next_checkpoint: Instant::now(),
+            is_ending: false,
             states: ctx.states().publisher(),
             _handlers: handlers,
         })
@@ -220,7 +265,9 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         &mut self,
         targets: Vec<(String, S::Target)>,
         is_discovery_pending: bool,
+        version: ListVersion,
     ) {
+        self.version = version;
         self.states.replace(Vec::new());
         if targets.is_empty() {
             self.states.set("", StateKind::NoMatch, "has no targets");
@@ -240,10 +287,10 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let targets = targets.into_iter().take(TARGETS_MAX);
         let targets = targets.map(|(name, target)| {
             let number = xxh64(name.as_bytes(), 0).max(1);
-            let key = RingKey::from_identity(format!("{}\n{name}", self.ctx.id()).as_bytes());
-            (number, (key, target))
+            (number, (self.ring_key(&name), target))
         });
         self.targets = targets.collect();
+        self.resume_finishing();
         let targets = &self.targets;
         self.state
             .seen
@@ -260,6 +307,31 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         self.positions
             .retain_latest(REMOVED_MAX + undiscovered_max, is_in_use);
         self.settle().await;
+    }
+
+    /// Continues the removed targets of the previous instance, unless their suppliers have changed.
+    fn resume_finishing(&mut self) {
+        let finishing = std::mem::take(&mut *self.state.finishing.lock());
+        for InterruptedReader {
+            number,
+            reader,
+            unread,
+        } in finishing
+        {
+            if self.targets.contains_key(&number) {
+                continue;
+            }
+            if reader.removal.action(reader.revision, self.version) == UnlistedAction::Finish {
+                let key = self.ring_key(&number.to_string());
+                self.spawn_reader(number, key, reader.target, reader.removal);
+            } else {
+                self.unread.report(&unread, &reader.removal, true);
+            }
+        }
+    }
+
+    fn ring_key(&self, name: &str) -> RingKey {
+        RingKey::from_identity(format!("{}\n{name}", self.ctx.id()).as_bytes())
     }
 
     /// Reads until cancelled.
@@ -314,6 +386,10 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     pub(super) async fn end(mut self) {
         // Prevent restarts.
         self.owned.clear();
+        if self.ctx.reload_gate().end() == Some(ReaderEnd::ItemRemoved) {
+            self.finish_all().await;
+        }
+        self.is_ending = true;
         for reader in self.running.values() {
             reader.stop.cancel();
         }
@@ -327,6 +403,25 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         self.shard.release_claim().await;
     }
 
+    /// Reads all logs up to now, because discovery has removed the component's `foreach` item.
+    async fn finish_all(&mut self) {
+        self.targets.clear();
+        for reader in self.running.values() {
+            reader.removal.start();
+        }
+        let ctx = self.ctx.clone();
+        loop {
+            let ended = tokio::select! {
+                ended = self.tasks.join_next() => ended,
+                () = item_interrupted(&ctx) => None,
+            };
+            let Some(ended) = ended else {
+                return;
+            };
+            ended.into_iter().for_each(|ended| self.ended(ended));
+        }
+    }
+
     /// Stops the readers whose target changed or moved, and starts the missing ones.
     async fn settle(&mut self) {
         let numbers: Vec<u64> = self.targets.keys().copied().collect();
@@ -338,10 +433,20 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.owned = mine.map(|(number, _)| *number).collect();
 
-        for (number, reader) in &self.running {
+        let version = self.version;
+        for (number, reader) in &mut self.running {
             match self.targets.get(number) {
-                None => reader.removal.start(),
-                Some((_, target)) if *target == reader.target && self.owned.contains(number) => {}
+                None => match reader.removal.action(reader.revision, version) {
+                    UnlistedAction::Finish => {
+                        reader.confirm(version.revision);
+                        reader.removal.start();
+                    }
+                    UnlistedAction::Pause => {}
+                    UnlistedAction::Stop => reader.stop.cancel(),
+                },
+                Some((_, target)) if *target == reader.target && self.owned.contains(number) => {
+                    reader.confirm(version.revision);
+                }
                 Some(_) => reader.stop.cancel(),
             }
         }
@@ -363,6 +468,16 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
     fn start(&mut self, number: u64) {
         let (key, target) = self.targets[&number].clone();
+        self.spawn_reader(number, key, target, Arc::default());
+    }
+
+    fn spawn_reader(
+        &mut self,
+        number: u64,
+        key: RingKey,
+        target: S::Target,
+        removal: Arc<TargetRemoval>,
+    ) {
         let seen = self.state.seen.lock().get(&number).copied();
         let position = match self.positions.for_key(number) {
             Ok(position) => position,
@@ -379,15 +494,20 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
                 return;
             }
         };
+        self.inherited.apply(number, &position);
         let rest = self.state.reusable.lock().remove(&number);
         let load = self.shard.workload().load_meter(key);
-        let mut reader = self.source.reader(&target, position.clone(), rest, load);
+        let revision = self.version.revision;
+        let pass = self.ctx.reload_gate().pass_for(revision);
+        let mut reader = self
+            .source
+            .reader(&target, position.clone(), rest, load, pass.clone());
 
         let may_be_known = match seen {
             Some(TargetOwnership::Mine) => false,
             // This holds even if no other node is left.
             Some(TargetOwnership::Others) => true,
-            None => self.shard.has_others(),
+            None => self.shard.has_others() && !removal.has_started(),
         };
         let handoff = may_be_known.then(|| PositionHandoff {
             number,
@@ -400,11 +520,12 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         });
 
         let stop = CancellationToken::new();
-        let removal = Arc::new(TargetRemoval::default());
         let running = RunningReader {
             target,
             stop: stop.clone(),
             removal: removal.clone(),
+            revision,
+            pass,
         };
         self.running.insert(number, running);
         let state = self.state.clone();
@@ -429,9 +550,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
     /// Keeps a stopped reader's state, or hands its position off to the new owner.
     fn ended(&mut self, (number, reader): (u64, S::Reader)) {
-        self.running.remove(&number);
-        if !self.targets.contains_key(&number) {
-            reader.report_unread();
+        if let Some(running) = self.running.remove(&number) {
+            self.account_for(number, running, reader.unread());
         }
         let rest = reader.rest();
         let Some((key, _)) = self.targets.get(&number) else {
@@ -468,6 +588,30 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         };
         let left = self.shard.hand_off(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });
+    }
+
+    /// Counts what a stopped reader has left unread, unless another one continues its target.
+    fn account_for(&self, number: u64, reader: RunningReader<S::Target>, unread: UnreadLog) {
+        let end = self.ctx.reload_gate().end();
+        let is_removed = end == Some(ReaderEnd::Removed);
+        if !is_removed && self.targets.contains_key(&number) {
+            return;
+        }
+        if self.is_ending
+            && reader.removal.has_started()
+            && matches!(end, None | Some(ReaderEnd::Replaced))
+            && self.ctx.services().shutdown().limits().is_none()
+        {
+            let interrupted = InterruptedReader {
+                number,
+                reader,
+                unread,
+            };
+            return self.state.finishing.lock().push(interrupted);
+        }
+        let is_reconfigured = is_removed || reader.revision != self.version.revision;
+        self.unread
+            .report(&unread, &reader.removal, is_reconfigured);
     }
 
     /// Deletes a position once another node has accepted it.

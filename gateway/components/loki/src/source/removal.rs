@@ -1,4 +1,5 @@
-//! Reads the log of a removed container to its end.
+//! Reads the log of a container that discovery has removed to its end. One that the configuration
+//! has removed stops at its committed position.
 //!
 //! Discovery often removes a container while its last lines are in transit or blocked by a full
 //! queue. If the container still runs, its stream never ends, so the end is the first line that is
@@ -6,8 +7,13 @@
 
 use std::{sync::OnceLock, time::Duration};
 
+use engine::graph::{ComponentContext, ConfigRevision};
 use prometheus_client::metrics::counter::Counter;
-use support::clock;
+use support::{
+    clock,
+    files::{incomplete_logs_counter, unread_bytes_counter},
+    targets::ListVersion,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +22,19 @@ const IDLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Bounds the connections that removed containers hold during an outage.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How often the source of a removed `foreach` item checks whether it must stop.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a reader does whose target is missing from the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnlistedAction {
+    /// Read up to the removal.
+    Finish,
+    /// Forward nothing until discovery has a result.
+    Pause,
+    Stop,
+}
 
 /// Notifies a running reader that its target was removed.
 #[derive(Debug, Default)]
@@ -29,6 +48,19 @@ impl TargetRemoval {
     pub(super) fn start(&self) {
         self.time.get_or_init(clock::nanoseconds);
         self.started.cancel();
+    }
+
+    /// Decides on a target that was last confirmed in `selected`, and that `list` lacks.
+    pub(super) fn action(&self, selected: ConfigRevision, list: ListVersion) -> UnlistedAction {
+        if selected == list.revision
+            || self.has_started() && selected.has_same_supply(list.revision)
+        {
+            UnlistedAction::Finish
+        } else if list.is_partial {
+            UnlistedAction::Pause
+        } else {
+            UnlistedAction::Stop
+        }
     }
 
     pub(super) fn has_started(&self) -> bool {
@@ -69,11 +101,53 @@ impl TargetRemoval {
     }
 }
 
-/// Logs and counts a removed container whose reader was blocked or failing when it stopped.
-pub(super) fn report_incomplete(container: &str, incomplete_logs: &Counter) {
-    tracing::warn!(
-        container,
-        "failed to read the log of a removed container to its end"
-    );
-    incomplete_logs.inc();
+/// Completes when the source of a removed `foreach` item must stop reading.
+pub(super) async fn item_interrupted(ctx: &ComponentContext) {
+    while !ctx.reload_gate().is_stopped() && ctx.services().shutdown().limits().is_none() {
+        sleep(INTERRUPT_INTERVAL).await;
+    }
+}
+
+/// What a stopped reader has not forwarded. The size of the rest of the log is unknown.
+#[derive(Debug, Default)]
+pub(super) struct UnreadLog {
+    pub(super) container: String,
+    /// The lines that it had received.
+    pub(super) bytes: u64,
+    /// Whether its last attempt to read had failed.
+    pub(super) has_failed: bool,
+}
+
+/// Logs and counts the containers that were not read to their end.
+pub(super) struct UnreadCounters {
+    incomplete_logs: Counter,
+    unread_bytes: Counter,
+}
+
+impl UnreadCounters {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        Self {
+            incomplete_logs: incomplete_logs_counter(ctx),
+            unread_bytes: unread_bytes_counter(ctx),
+        }
+    }
+
+    pub(super) fn report(&self, log: &UnreadLog, removal: &TargetRemoval, is_reconfigured: bool) {
+        let container = &*log.container;
+        if removal.has_started() && (log.bytes > 0 || log.has_failed) {
+            tracing::warn!(
+                container,
+                "failed to read the log of a removed container to its end"
+            );
+            self.incomplete_logs.inc();
+        }
+        if is_reconfigured && log.bytes > 0 {
+            tracing::info!(
+                container,
+                unread_bytes = log.bytes,
+                "stopped reading a container that is no longer configured"
+            );
+            self.unread_bytes.inc_by(log.bytes);
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The registry of this crate's components.
 
-use engine::graph::{Definition, Stability, component};
+use engine::graph::{Definition, ReaderKind, Stability, component};
 
 use crate::{
     faro,
@@ -34,7 +34,8 @@ pub static TABLE: &[Definition] = &[
     Definition::component::<receiver::filelog::Component>(
         "otelcol.receiver.filelog",
         Stability::PublicPreview,
-    ),
+    )
+    .reads_logs(ReaderKind::Files),
     Definition::component::<receiver::fluentforward::Component>(
         "otelcol.receiver.fluentforward",
         Stability::Experimental,
@@ -46,7 +47,8 @@ pub static TABLE: &[Definition] = &[
     scraper::<receiver::httpcheck::HttpChecker>("otelcol.receiver.httpcheck"),
     component::<receiver::influxdb::Component>("otelcol.receiver.influxdb").deferrable(),
     component::<receiver::jaeger::Component>("otelcol.receiver.jaeger").deferrable(),
-    component::<receiver::journald::Component>("otelcol.receiver.journald"),
+    component::<receiver::journald::Component>("otelcol.receiver.journald")
+        .reads_logs(ReaderKind::Streams),
     scraper::<receiver::k8s_cluster::ClusterScraper>("otelcol.receiver.k8s_cluster"),
     component::<receiver::k8s_events::Component>("otelcol.receiver.k8s_events"),
     component::<receiver::k8sobjects::Component>("otelcol.receiver.k8sobjects"),
@@ -63,7 +65,8 @@ pub static TABLE: &[Definition] = &[
     #[cfg(feature = "ebpf")]
     component::<receiver::profiling::Component>("otelcol.receiver.profiling"),
     component::<receiver::prometheus::Component>("otelcol.receiver.prometheus").runs_in_tests(),
-    component::<receiver::receiver_creator::Component>("otelcol.receiver.receiver_creator"),
+    component::<receiver::receiver_creator::Component>("otelcol.receiver.receiver_creator")
+        .reads_logs(ReaderKind::Files),
     scraper::<receiver::redis::RedisScraper>("otelcol.receiver.redis"),
     Definition::component::<receiver::splunkhec::Component>(
         "otelcol.receiver.splunkhec",

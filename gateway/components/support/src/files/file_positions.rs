@@ -200,6 +200,23 @@ impl FilePositions {
         Ok(position)
     }
 
+    /// A tailer's committed position.
+    pub(super) fn saved(&self, key: &TailerKey) -> Option<[u64; 5]> {
+        self.positions.get(key.number())
+    }
+
+    /// Sets the position of an open file, which may come from a reader with another store.
+    pub(super) fn restore(
+        &self,
+        key: &TailerKey,
+        saved: Option<[u64; 5]>,
+    ) -> Result<(), wal::Error> {
+        if let Some(saved) = saved {
+            self.positions.for_key(key.number())?.set(saved);
+        }
+        Ok(())
+    }
+
     /// Decodes a position. Returns `None` if no file was opened for it.
     pub fn at(position: &TargetPosition<5>) -> Option<ReadPosition> {
         position

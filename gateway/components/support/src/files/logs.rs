@@ -5,6 +5,7 @@
 //! idle, active --poll--> new data: a task reads and forwards it --> active
 //! ```
 
+mod revision;
 mod start;
 mod stop;
 
@@ -19,7 +20,6 @@ use engine::{
     boxed,
     graph::{ComponentError, ErrorContext, StateKind, StatePublisher},
 };
-use parking_lot::Mutex;
 use tail::FileRegistry;
 use tokio::{
     sync::watch,
@@ -31,19 +31,18 @@ use tokio_util::sync::CancellationToken;
 pub use start::ListOrigin;
 pub use stop::sources_stopped;
 
-use self::{
-    start::NewLogRule,
-    stop::{RetainedFiles, RunningSources},
-};
+use self::{start::NewLogRule, stop::RunningSources};
 use super::{
-    LineBuffer, StartPosition, TailSource,
+    FileTargets, LineBuffer, RetainedFiles, SearchPatterns, StartPosition, TailSource,
     file_positions::TailerKey,
     group::{WAIT_MAX, fits_group, forward_group, split_into_groups},
     held_lines::HeldLines,
     open_file::{FileStage, OpenFile},
     reader::{CloseCause, TailedFile},
+    retained::SuspendedFiles,
+    succession::SourceLease,
 };
-use crate::{clock, positions::PositionStore};
+use crate::{clock, positions::PositionStore, targets::ListVersion};
 
 /// Maximum number of tailed files. Each holds an open file descriptor.
 pub(super) const LOGS_MAX: usize = 100_000;
@@ -64,6 +63,9 @@ const SEARCH_TIME_INTERVAL: Duration = Duration::from_secs(300);
 pub struct TailedFiles<S: TailSource> {
     source: Arc<S>,
     wanted: BTreeMap<TailerKey, Labels>,
+    /// The version and the patterns of `wanted`.
+    version: ListVersion,
+    patterns: SearchPatterns,
     /// The open files, with the labels that their lines get.
     running: BTreeMap<TailerKey, Labels>,
     /// Whether the next poll must look for files to open.
@@ -78,6 +80,10 @@ pub struct TailedFiles<S: TailSource> {
     known: Vec<Arc<FileRegistry>>,
     /// Open files that wait for new labels or arguments, with their previous labels.
     detached: BTreeMap<TailerKey, (Labels, OpenFile)>,
+    /// Open files that wait for a list which shows whether they are still configured.
+    suspended: SuspendedFiles,
+    /// Whether removed sources may still have open files for this one.
+    is_adopting: bool,
     /// The backups of the previous run whose files are not open yet. `None` until they are loaded.
     backups: Option<BTreeMap<TailerKey, HeldLines>>,
     /// Recently active files, which are polled most often.
@@ -100,14 +106,21 @@ impl<S: TailSource> TailedFiles<S> {
     pub fn new(source: Arc<S>) -> Self {
         let now = Instant::now();
         let work = source.work();
-        let RetainedFiles { files, known } = match work.positions.lease() {
-            Some(_) => std::mem::take(&mut *work.ctx.reload_state::<Mutex<RetainedFiles>>().lock()),
-            None => RetainedFiles::default(),
-        };
+        let retained = work.retained.as_ref().map(RetainedFiles::take);
+        let (mut files, known) = retained.unwrap_or_default();
+        // The source may have been removed and added again.
+        files.extend(
+            work.positions
+                .lease()
+                .into_iter()
+                .flat_map(SourceLease::withdraw_offers),
+        );
         let running = files
             .iter()
-            .map(|(key, (labels, _))| (key.clone(), labels.clone()));
+            .map(|(key, file)| (key.clone(), file.labels.clone()));
         let running: BTreeMap<TailerKey, Labels> = running.collect();
+        let version = ListVersion::of_instance(&work.ctx);
+        work.pass.renew(version.revision);
         Self {
             states: work.ctx.states().publisher(),
             new_logs: NewLogRule::new(work.positions.last_search()),
@@ -117,14 +130,18 @@ impl<S: TailSource> TailedFiles<S> {
                 .shared_state::<RunningSources>()
                 .0
                 .subscribe(),
+            is_adopting: work.positions.lease().is_some(),
             source,
-            wanted: running.clone(),
+            wanted: BTreeMap::new(),
+            version,
+            patterns: SearchPatterns::default(),
             running,
             has_unopened: false,
             predecessors: Vec::new(),
             skipped: BTreeMap::new(),
             known,
-            detached: files,
+            detached: BTreeMap::new(),
+            suspended: files,
             backups: None,
             active: Vec::new(),
             idle: Vec::new(),
@@ -137,7 +154,8 @@ impl<S: TailSource> TailedFiles<S> {
         }
     }
 
-    /// Replaces the set of files to tail. Files whose target is unchanged are not affected.
+    /// Replaces the set of files to tail with `targets`, which were selected from `found`. Files whose
+    /// target is unchanged are not affected.
     ///
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
@@ -145,13 +163,22 @@ impl<S: TailSource> TailedFiles<S> {
     pub async fn follow(
         &mut self,
         targets: Vec<(String, Labels)>,
-        origin: ListOrigin,
+        found: &FileTargets,
     ) -> Result<(), ComponentError> {
-        self.wanted = self.ranked(targets);
+        let origin = found.origin;
+        let wanted = self.limited(self.ranked(targets));
+        if found.version.revision != self.version.revision {
+            self.suspend_changed(&wanted).await?;
+        }
+        self.wanted = wanted;
+        self.version = found.version;
+        self.patterns = found.patterns.clone();
+        self.source.work().pass.renew(self.version.revision);
         self.new_logs
             .update(origin, self.source.work().positions.last_search());
         self.skipped.retain(|key, _| self.wanted.contains_key(key));
         self.load_backups().await?;
+        self.resolve_suspended().await?;
         self.apply_changes();
         self.begin().await?;
         let in_use = self.wanted.keys().chain(self.running.keys());
@@ -209,7 +236,10 @@ impl<S: TailSource> TailedFiles<S> {
                 wanted.extend(free.map(|key| (key, labels)));
             }
         }
+        wanted
+    }
 
+    fn limited(&self, mut wanted: BTreeMap<TailerKey, Labels>) -> BTreeMap<TailerKey, Labels> {
         if wanted.len() > LOGS_MAX {
             let message = format!("too many files; skipping those above the limit of {LOGS_MAX}");
             tracing::error!(component = %self.source.work().ctx.id(), "{message}");
@@ -259,31 +289,29 @@ impl<S: TailSource> TailedFiles<S> {
         };
         for file in files.extract_if(.., is_done) {
             let key = &file.key;
-            let labels = self.running.remove(key).unwrap_or_default();
+            let labels = self.forget_file(key);
             // With any other start, the position keeps a new file at this path from being skipped.
             if file.is_deleted()
                 && self.source.first(&key.path, &labels) == StartPosition::Beginning
             {
                 self.source.work().positions.remove(key, &file.position);
             }
-            let first = TailerKey {
-                rank: 0,
-                ..key.clone()
-            };
-            let has_path = |files: &BTreeMap<TailerKey, Labels>| {
-                let next = files.range(first.clone()..).next();
-                next.is_some_and(|(next, _)| next.path == key.path)
-            };
-            if !has_path(&self.running) {
-                self.source.forget(&key.path);
-            }
-            if has_path(&self.wanted) && !self.wanted.contains_key(key) {
-                self.source.work().positions.retire(key);
-            }
-            self.has_unopened |= self.wanted.contains_key(key);
-            self.count();
         }
         files
+    }
+
+    /// Records that a file is no longer open. Returns its labels.
+    fn forget_file(&mut self, key: &TailerKey) -> Labels {
+        let labels = self.running.remove(key).unwrap_or_default();
+        if !has_path(&self.running, &key.path) {
+            self.source.forget(&key.path);
+        }
+        if has_path(&self.wanted, &key.path) && !self.wanted.contains_key(key) {
+            self.source.work().positions.retire(key);
+        }
+        self.has_unopened |= self.wanted.contains_key(key);
+        self.count();
+        labels
     }
 
     /// Polls the files that are due.
@@ -406,6 +434,16 @@ impl<S: TailSource> TailedFiles<S> {
     fn count(&self) {
         self.source.count(self.running.len());
     }
+}
+
+/// Whether `files` has any rank of `path`.
+fn has_path(files: &BTreeMap<TailerKey, Labels>, path: &str) -> bool {
+    let first = TailerKey {
+        path: path.to_owned(),
+        rank: 0,
+    };
+    let next = files.range(first..).next();
+    next.is_some_and(|(next, _)| next.path == path)
 }
 
 /// Checks files for new data. Also returns the CPU time that this took.

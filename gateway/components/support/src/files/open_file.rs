@@ -2,9 +2,9 @@
 //!
 //! It outlives a change of either, because a file that has been deleted cannot be opened again.
 
-use std::{collections::VecDeque, io, path::Path};
+use std::{collections::VecDeque, io, path::Path, sync::Arc};
 
-use tail::{HostFileSystem, ReadPosition, ReadSize, TailedLine, Tailer};
+use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, ReadSize, TailedLine, Tailer};
 
 use super::{
     file_positions::TailerKey,
@@ -47,8 +47,40 @@ impl OpenFile {
         self.tailer.as_deref().is_some_and(Tailer::is_unlinked)
     }
 
-    /// Closes the file. Returns the number of lines that cannot be read again. Blocks.
-    pub(super) fn abandon(self, path: &str) -> u64 {
+    /// Whether the file being read, if any, is the one at `path`. Blocks.
+    pub(super) fn is_at(&self, path: &str) -> bool {
+        let position = self.tailer.as_deref().and_then(Tailer::position);
+        let found = HostFileSystem.stat(Path::new(path));
+        found.is_ok_and(|stat| position.is_none_or(|position| position.file == stat.id))
+    }
+
+    /// Moves the file to the registry of the source that has taken it over.
+    pub(super) fn set_registry(&mut self, known: &Arc<FileRegistry>) {
+        if let Some(tailer) = &mut self.tailer
+            && self.stage != FileStage::Closed
+        {
+            tailer.set_registry(known);
+        }
+        for (_, position) in &self.lines.finished {
+            known.remember(*position);
+        }
+    }
+
+    /// Returns the bytes that follow the committed position. Blocks.
+    pub(super) fn poll_unread_bytes(&mut self) -> u64 {
+        let tailer = self.tailer.as_mut();
+        let on_disk = tailer
+            .filter(|_| self.stage != FileStage::Closed)
+            .map(|tailer| {
+                tailer.poll(clock::nanoseconds());
+                tailer.unread_bytes()
+            });
+        on_disk.unwrap_or_default() + self.lines.bytes()
+    }
+
+    /// Closes the file, so that a later tailer resumes at `committed`. Returns the number of lines
+    /// that cannot be read again. Blocks.
+    pub(super) fn abandon(self, path: &str, committed: Option<ReadPosition>) -> u64 {
         let Some(mut tailer) = self.tailer else {
             return 0;
         };
@@ -71,6 +103,11 @@ impl OpenFile {
                 lost += counts.sum::<usize>();
             }
             lost += tailer.leave(is_lost).len();
+        }
+        if !self.lines.is_empty() {
+            let mut undelivered = tailer.take_left();
+            undelivered.extend(self.lines.finished.iter().map(|(_, position)| *position));
+            tailer.mark_unread(&undelivered, committed);
         }
         if is_lost { lost as u64 } else { 0 }
     }
@@ -140,6 +177,16 @@ impl UncommittedLines {
 
     pub(super) fn len(&self) -> usize {
         self.processed.len() + self.unprocessed.len()
+    }
+
+    /// The size of the lines in UTF-8, including their line endings.
+    fn bytes(&self) -> u64 {
+        let processed = self.processed.iter().map(|(line, bytes)| (line, *bytes));
+        let unprocessed = self.unprocessed.iter().map(|line| (line, line.text.len()));
+        let sizes = processed.chain(unprocessed).map(|(line, bytes)| {
+            bytes as u64 + u64::from(line.has_carriage_return) + u64::from(!line.is_partial)
+        });
+        sizes.sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {

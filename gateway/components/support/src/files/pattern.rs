@@ -68,6 +68,43 @@ impl LabeledPattern {
             .collect()
     }
 
+    /// Returns the targets that a search for `patterns` would find for these files if they existed.
+    pub fn targets_of_paths(
+        patterns: &[Target],
+        excludes: &[Glob],
+        paths: &[String],
+    ) -> Vec<Target> {
+        let mut targets = Vec::new();
+        if paths.is_empty() {
+            return targets;
+        }
+        // An invalid pattern fails the search, and so matches nothing.
+        let valid = patterns.iter().filter_map(|it| Self::new(it).ok()?);
+        for mut pattern in valid {
+            pattern.exclude(excludes);
+            let matching = paths.iter().filter(|path| pattern.is_match(path));
+            targets.extend(matching.map(|path| pattern.target_for(path)));
+        }
+        targets
+    }
+
+    /// Whether the pattern selects an absolute path.
+    fn is_match(&self, path: &str) -> bool {
+        let matches_absolute = || {
+            let absolute = std::path::absolute(&self.path).unwrap_or_default();
+            let absolute = absolute.to_string_lossy();
+            absolute == path || Glob::new(&absolute).is_ok_and(|glob| glob.is_match(path))
+        };
+        let is_normalized =
+            self.path.starts_with('/') && !self.path.contains("/./") && !self.path.contains("//");
+        (self.path == path || self.glob.is_match(path) || !is_normalized && matches_absolute())
+            && !self.is_excluded(Path::new(path))
+    }
+
+    fn target_for(&self, path: &str) -> Target {
+        Target::new(self.target.iter().chain([("__path__", path)]))
+    }
+
     pub(super) fn exclude(&mut self, globs: &[Glob]) {
         self.excludes.extend_from_slice(globs);
     }
@@ -102,8 +139,7 @@ impl LabeledPattern {
             if !ignore_older_than.is_zero() && file_age(&path)? > ignore_older_than {
                 return None;
             }
-            let labels = self.target.iter().chain([("__path__", path.to_str()?)]);
-            Some(Target::new(labels))
+            Some(self.target_for(path.to_str()?))
         });
         let targets: Vec<Target> = targets.collect();
 

@@ -64,7 +64,8 @@ const WRITER_PAUSE_ATTEMPTS: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CloseCause {
     TargetRemoved,
-    SourceRemoved,
+    /// Discovery removed the `foreach` item of its source.
+    ItemRemoved,
     Shutdown,
 }
 
@@ -132,7 +133,7 @@ impl<L: LineBuffer> TailedFile<L> {
             has_backup_failed: false,
             component: work.ctx.id().clone(),
             states: work.ctx.states().publisher(),
-            incomplete_files: work.incomplete_files.clone(),
+            incomplete_files: work.closer.incomplete_files.clone(),
             published: None,
             waits_at_end: false,
             has_news: false,
@@ -526,7 +527,12 @@ impl<L: LineBuffer> TailedFile<L> {
 
         let mut forward = Box::pin(work.output.forward(payload, attached));
         let result = loop {
-            match timeout(BLOCKED_AFTER, &mut forward).await {
+            let attempt = tokio::select! {
+                biased;
+                attempt = timeout(BLOCKED_AFTER, &mut forward) => attempt,
+                () = revoked(work, interrupt) => break None,
+            };
+            match attempt {
                 Ok(result) => break Some(result),
                 Err(_) if interrupt.is_cancelled() => break None,
                 Err(_) => {
@@ -641,5 +647,13 @@ impl<L: LineBuffer> TailedFile<L> {
         };
         self.states.set(path, kind, message);
         self.states.set_working(error.is_none());
+    }
+}
+
+/// Completes on an interrupt after a configuration change, when waiting for a commit is pointless.
+async fn revoked(work: &TailContext, interrupt: &CancellationToken) {
+    interrupt.cancelled().await;
+    if !work.pass.is_revoked() {
+        std::future::pending::<()>().await;
     }
 }

@@ -19,7 +19,7 @@ use tokio::{
 use super::{DirectoryCache, Glob, GlobError, LabeledPattern, ListOrigin};
 use crate::{
     clock,
-    targets::{TargetList, describe_unusable},
+    targets::{ListVersion, TargetList, describe_unusable},
 };
 
 /// Searching may use one CPU divided by this number.
@@ -39,9 +39,36 @@ const LAST_FILES_PERIOD: Duration = Duration::from_secs(2);
 pub struct FileTargets {
     pub list: Vec<Target>,
     pub origin: ListOrigin,
+    pub version: ListVersion,
+    /// The patterns that found the targets. Empty unless they are the result of a search.
+    pub patterns: SearchPatterns,
+}
+
+/// The patterns of a search.
+#[derive(Clone, Debug, Default)]
+pub struct SearchPatterns {
+    targets: Arc<[Target]>,
+    excludes: Arc<[Glob]>,
+}
+
+impl SearchPatterns {
+    /// The targets that a search would find for these files if they existed.
+    pub(super) fn targets_of_paths(&self, paths: &[String]) -> Vec<Target> {
+        LabeledPattern::targets_of_paths(&self.targets, &self.excludes, paths)
+    }
 }
 
 impl FileTargets {
+    /// Creates a list that is not the result of a search.
+    pub fn new(list: Vec<Target>, origin: ListOrigin, version: ListVersion) -> Self {
+        Self {
+            list,
+            origin,
+            version,
+            patterns: SearchPatterns::default(),
+        }
+    }
+
     /// Converts a component's targets, and reports those without a path.
     pub fn accept<S>(targets: &TargetList<S>, states: &StatePublisher) -> Self {
         // A retained target whose path is listed has only changed its labels.
@@ -61,7 +88,7 @@ impl FileTargets {
         } else {
             ListOrigin::NewTargets
         };
-        Self { list, origin }
+        Self::new(list, origin, targets.version)
     }
 }
 
@@ -115,9 +142,10 @@ pub struct GlobSearch {
     last_files: Vec<(Target, Instant)>,
     /// The origin of the next result.
     origin: ListOrigin,
+    version: ListVersion,
     /// Targets that replace `patterns` before the next search.
     changed: Option<FileTargets>,
-    excludes: Arc<[Glob]>,
+    searched: SearchPatterns,
     ignore_older_than: Duration,
     period: Duration,
     /// When all patterns are searched again. `None` before the first search.
@@ -138,8 +166,12 @@ impl GlobSearch {
             patterns: Vec::new(),
             last_files: Vec::new(),
             origin: ListOrigin::PendingTargets,
+            version: ListVersion::default(),
             changed: None,
-            excludes: excludes.into(),
+            searched: SearchPatterns {
+                targets: Arc::default(),
+                excludes: excludes.into(),
+            },
             ignore_older_than,
             period,
             next: None,
@@ -156,7 +188,7 @@ impl GlobSearch {
         self.changed = Some(targets);
     }
 
-    /// Returns the removed patterns, apart from those that have only changed their labels.
+    /// Returns the patterns that discovery removed, apart from those that only changed their labels.
     fn replace_patterns(
         &mut self,
         targets: &FileTargets,
@@ -168,7 +200,7 @@ impl GlobSearch {
             if let Some(searched) = previous.remove(target) {
                 self.patterns.push(searched);
             } else if let Some(mut pattern) = LabeledPattern::new(target)? {
-                pattern.exclude(&self.excludes);
+                pattern.exclude(&self.searched.excludes);
                 self.patterns.push(SearchedPattern {
                     pattern,
                     files: Vec::new(),
@@ -176,8 +208,14 @@ impl GlobSearch {
                 });
             }
         }
+        self.searched.targets = targets.list.as_slice().into();
         self.origin = targets.origin;
         self.next = self.earliest;
+        let previous_version = std::mem::replace(&mut self.version, targets.version);
+        if previous_version.revision != targets.version.revision {
+            self.last_files.clear();
+            return Ok(Vec::new());
+        }
         let paths: HashSet<_> = targets.list.iter().map(LabeledPattern::path).collect();
         previous.retain(|target, _| !paths.contains(&LabeledPattern::path(target)));
         Ok(previous.into_values().collect())
@@ -240,6 +278,8 @@ impl GlobSearch {
         let found = FileTargets {
             list: self.list_files(),
             origin: self.origin,
+            version: self.version,
+            patterns: self.searched.clone(),
         };
         if self.origin == ListOrigin::NewTargets {
             self.origin = ListOrigin::RepeatedSearch;
@@ -331,10 +371,11 @@ mod tests {
             for name in created.split(' ') {
                 std::fs::write(directory.path().join(name), "").unwrap();
             }
-            search.set_targets(FileTargets {
-                list: targets(patterns),
+            search.set_targets(FileTargets::new(
+                targets(patterns),
                 origin,
-            });
+                ListVersion::default(),
+            ));
             let found = search.find(&ctx).await.unwrap();
             assert_eq!((found.list, found.origin), (targets(expected), origin));
             search.earliest = Some(Instant::now() + search.period);
@@ -344,10 +385,11 @@ mod tests {
 
         std::fs::write(directory.path().join("c2"), "").unwrap();
         search.earliest = Some(Instant::now());
-        search.set_targets(FileTargets {
-            list: targets("c* d*"),
-            origin: ListOrigin::NewTargets,
-        });
+        search.set_targets(FileTargets::new(
+            targets("c* d*"),
+            ListOrigin::NewTargets,
+            ListVersion::default(),
+        ));
         assert_eq!(search.find(&ctx).await.unwrap().list, targets("c1 c2 d1"));
     }
 }

@@ -5,7 +5,7 @@
 //! feed different destinations.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -20,7 +20,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     file_positions::{FIRST_RUN, LAST_SEARCH, NUMBER_NAMES, TailerKey, progress},
-    open_file::OpenFile,
+    retained::{SuspendedFile, SuspendedFiles},
 };
 use crate::positions::{PositionStore, TargetPosition, stored_components};
 
@@ -58,16 +58,30 @@ impl SourceLifetime {
 pub(super) enum FileClaim {
     Requested,
     /// The position is final. A file that may have been deleted is offered while it is still open.
-    Released(Option<OpenFile>),
+    Released(Option<Box<SuspendedFile>>),
 }
 
 impl FileClaim {
-    fn take_file(&mut self) -> Option<OpenFile> {
+    fn is_offer(&self) -> bool {
+        matches!(self, Self::Released(Some(_)))
+    }
+
+    fn take_file(&mut self) -> Option<SuspendedFile> {
         match self {
             Self::Requested => None,
-            Self::Released(file) => file.take(),
+            Self::Released(file) => file.take().map(|file| *file),
         }
     }
+}
+
+/// What the holder of a source's lease is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SourceStage {
+    Tailing,
+    /// It reads its files to their end, and releases those that a successor claims.
+    Finishing,
+    /// All its positions are final, and its open files are on offer.
+    Stopped,
 }
 
 /// A source that is or was configured.
@@ -80,6 +94,7 @@ struct FileSource {
     is_awaited: AtomicBool,
     /// Whether it has run in this process.
     has_run: AtomicBool,
+    stage: Mutex<SourceStage>,
     /// The files that successors wait for.
     claims: Mutex<HashMap<TailerKey, FileClaim>>,
 }
@@ -121,9 +136,17 @@ impl FileSource {
             && (self.has_run.load(Ordering::Relaxed) || !modules.any(is_loading))
     }
 
+    fn stage(&self) -> SourceStage {
+        if self.lease.available_permits() > 0 {
+            SourceStage::Stopped
+        } else {
+            *self.stage.lock()
+        }
+    }
+
     /// Requests that the source closes a file. Returns whether the file's position is final.
     fn claim(&self, key: &TailerKey) -> bool {
-        self.lease.available_permits() > 0
+        self.stage() == SourceStage::Stopped
             || matches!(
                 self.claims
                     .lock()
@@ -198,6 +221,7 @@ impl FileSources {
             lease: Arc::new(Semaphore::new(1)),
             is_awaited: AtomicBool::new(false),
             has_run: AtomicBool::new(false),
+            stage: Mutex::new(SourceStage::Tailing),
             claims: Mutex::default(),
         });
         self.by_name.insert(name.to_owned(), source.clone());
@@ -281,7 +305,8 @@ impl SourceLease {
         };
         // Commits of the previous run can still move positions. They have finished even if this fails.
         let _ = services.wal().commit(Vec::new()).await;
-        source.claims.lock().clear();
+        source.claims.lock().retain(|_, claim| claim.is_offer());
+        *source.stage.lock() = SourceStage::Tailing;
         source.has_run.store(true, Ordering::Relaxed);
 
         let mut sources = all.lock();
@@ -337,13 +362,49 @@ impl SourceLease {
                 *claim = release(key);
             }
         }
-        claims
-            .values()
-            .any(|claim| matches!(claim, FileClaim::Released(Some(_))))
+        claims.values().any(FileClaim::is_offer)
+    }
+
+    /// Records that the source reads its files to their end.
+    pub(super) fn begin_finishing(&self) {
+        *self.source.stage.lock() = SourceStage::Finishing;
+    }
+
+    /// Offers the open files of a source that has stopped reading.
+    pub(super) fn offer_all(&self, files: SuspendedFiles) {
+        let offers = files
+            .into_iter()
+            .map(|(key, file)| (key, FileClaim::Released(Some(Box::new(file)))));
+        self.source.claims.lock().extend(offers);
+        *self.source.stage.lock() = SourceStage::Stopped;
+    }
+
+    pub(super) fn has_offers(&self) -> bool {
+        self.source.claims.lock().values().any(FileClaim::is_offer)
+    }
+
+    /// The paths of the open files that removed sources offer. `None` until they have all stopped.
+    pub(super) fn offered_paths(&self) -> Option<Vec<String>> {
+        let own = self.source.lifetime();
+        let mut paths = BTreeSet::new();
+        for source in self.all.lock().by_name.values() {
+            if !source.lifetime().ended_before(own)
+                || source_type(&source.name) != source_type(&self.source.name)
+            {
+                continue;
+            }
+            if source.stage() == SourceStage::Tailing && source.is_removed(&self.services) {
+                return None;
+            }
+            let claims = source.claims.lock();
+            let offers = claims.iter().filter(|(_, claim)| claim.is_offer());
+            paths.extend(offers.map(|(key, _)| key.path.clone()));
+        }
+        Some(paths.into_iter().collect())
     }
 
     /// Returns the open files that no successor has taken.
-    pub(super) fn withdraw_offers(&self) -> Vec<(TailerKey, OpenFile)> {
+    pub(super) fn withdraw_offers(&self) -> SuspendedFiles {
         let claims = std::mem::take(&mut *self.source.claims.lock()).into_iter();
         claims
             .filter_map(|(key, mut claim)| Some((key, claim.take_file()?)))
@@ -355,7 +416,7 @@ impl SourceLease {
         &self,
         from: &Arc<PositionStore<5>>,
         key: &TailerKey,
-    ) -> Option<OpenFile> {
+    ) -> Option<SuspendedFile> {
         let all = self.all.lock();
         let source = all
             .by_name

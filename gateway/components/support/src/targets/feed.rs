@@ -11,6 +11,8 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+use super::ListVersion;
+
 /// How long targets are retained for discovery that has no result yet. It is limited, because the
 /// same reload may have removed some of them on purpose.
 pub(super) const RETENTION_MAX: Duration = Duration::from_secs(60);
@@ -31,6 +33,8 @@ pub struct TargetList<S> {
     pub retained: Vec<Target>,
     /// Whether some discovery has no result yet, so that targets may be missing.
     pub is_pending: bool,
+    /// Set by a [`ReaderSubscription`](super::ReaderSubscription).
+    pub version: ListVersion,
 }
 
 impl<S> Clone for TargetList<S> {
@@ -40,6 +44,7 @@ impl<S> Clone for TargetList<S> {
             listed: self.listed.clone(),
             retained: self.retained.clone(),
             is_pending: self.is_pending,
+            version: self.version,
         }
     }
 }
@@ -51,6 +56,7 @@ impl<S> TargetList<S> {
             listed: targets.into(),
             retained: Vec::new(),
             is_pending,
+            version: ListVersion::default(),
         }
     }
 
@@ -118,7 +124,7 @@ impl<S: Send + Sync + 'static> TargetFeed<S> {
 #[derive(Debug)]
 pub struct TargetSubscription<S> {
     receiver: watch::Receiver<TargetList<S>>,
-    current: TargetList<S>,
+    pub(super) current: TargetList<S>,
     retained_until: Instant,
 }
 
@@ -133,6 +139,13 @@ impl<S> TargetSubscription<S> {
             else => std::future::pending().await,
         }
         self.current.clone()
+    }
+
+    /// Moves to the latest list, if there is a newer one.
+    pub(super) fn catch_up(&mut self) {
+        if matches!(self.receiver.has_changed(), Ok(true)) {
+            self.accept_latest();
+        }
     }
 
     fn accept_latest(&mut self) {

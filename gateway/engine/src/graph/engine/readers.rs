@@ -21,10 +21,9 @@ use tokio::{
 
 use super::{EngineState, Nodes, ReloadSummary};
 use crate::graph::{
-    AdoptionToken, ConfigRevision, Definition, ReaderEnd, ReaderKind, ReloadGate, RemovedReaders,
-    TargetSupply,
+    ConfigRevision, Definition, ReaderEnd, ReaderKind, ReloadGate, RemovedReaders, TargetSupply,
     builder::{PreparedNode, RETENTION_MAX, TemplateSelection},
-    gate::GateRegistry,
+    gate::{AdoptionToken, GateRegistry},
     module::parent,
     node::GraphNode,
     plan::BlockKind,
@@ -238,7 +237,8 @@ impl ReaderChange {
             match self.previous.remove(id) {
                 Some(previous) => continue_reader(&graph, node, gate, kind, &previous),
                 None => {
-                    revise(&graph, node, gate, kind, None);
+                    gate.expect_adoption(kind);
+                    revise(&graph, node, gate, None);
                     added.push(node);
                 }
             }
@@ -329,21 +329,14 @@ fn continue_reader(
     let is_updated = takes_targets && graph.changed.contains(&*previous.id);
     if is_replaced || is_updated || !has_same_supply {
         let supply = gate.state.borrow().revision.supply;
-        revise(graph, node, gate, kind, has_same_supply.then_some(supply));
+        revise(graph, node, gate, has_same_supply.then_some(supply));
     }
 }
 
 /// Starts a new revision. `supply` is that of the previous one, if the suppliers are unchanged.
-fn revise(
-    graph: &SwappedGraph<'_>,
-    node: &GraphNode,
-    gate: &ReloadGate,
-    kind: ReaderKind,
-    supply: Option<u64>,
-) {
+fn revise(graph: &SwappedGraph<'_>, node: &GraphNode, gate: &ReloadGate, supply: Option<u64>) {
     let number = graph.registry.next_revision();
     let is_outdated = graph.has_outdated_supplier(node);
-    gate.expect_adoption(kind);
     gate.state.send_modify(|state| {
         state.revision = ConfigRevision {
             number,
@@ -375,7 +368,8 @@ fn introduce_predecessors(added: &[&GraphNode], removed: &[RunningReader]) {
 
 /// Whether a replaced discovery component exports the targets of its previous instance.
 fn exports_previous_targets(node: &GraphNode) -> bool {
-    let targets = node.exports.as_object().and_then(|all| all.get("targets"));
+    let exports = node.exports.as_object();
+    let targets = exports.as_ref().and_then(|all| all.get("targets"));
     node.has_pending_exports
         && !node.has_pending_arguments
         && matches!(targets, Some(Value::Array(targets)) if !targets.is_empty())

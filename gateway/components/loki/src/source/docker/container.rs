@@ -7,7 +7,7 @@ use docker_client::DockerClient;
 use engine::{
     batch::{Labels, LokiEntry},
     discovery::Target,
-    graph::{ComponentError, StateKind, StatePublisher},
+    graph::{ComponentError, ReadPass, StateKind, StatePublisher},
     net::client::PooledBody,
 };
 use http_body_util::BodyExt;
@@ -18,7 +18,7 @@ use super::{
     super::{
         labeler::EntryLabeler,
         pending::{PendingEntries, PendingLine},
-        removal::{TargetRemoval, report_incomplete},
+        removal::{TargetRemoval, UnreadLog},
         resume::{ResumeFilter, resume_time},
     },
     Arguments, SharedState,
@@ -107,12 +107,14 @@ impl<'w> ContainerTailer<'w> {
         id: &str,
         [stdout, stderr]: StreamLabels,
         removal: &'w TargetRemoval,
+        pass: &ReadPass,
     ) -> Result<Self, wal::Error> {
         let stream_state = |key: u64, labels: Option<Labels>| {
             let Some(labels) = labels else {
                 return Ok(None);
             };
             let position = shared.positions.for_key(key)?;
+            shared.inherited.apply(key, &position);
             let imported = shared
                 .imported
                 .get(id)
@@ -120,7 +122,11 @@ impl<'w> ContainerTailer<'w> {
             if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = PendingEntries::new(shared.output.clone(), labels, position);
+            let pending = PendingEntries::new(
+                shared.output.clone().with_pass(pass.clone()),
+                labels,
+                position,
+            );
             Ok::<_, wal::Error>(Some(StreamState {
                 pending,
                 seen: ResumeFilter::default(),
@@ -185,11 +191,13 @@ impl<'w> ContainerTailer<'w> {
         }
     }
 
-    /// Reports any lines that the stopped reader of a removed container has left unread.
-    pub(super) fn report_unread(&self) {
-        let mut streams = self.streams.iter().flatten();
-        if self.has_failed || streams.any(|stream| !stream.pending.is_empty()) {
-            report_incomplete(&self.id, &self.shared.incomplete_logs);
+    /// What the stopped reader has left unread.
+    pub(super) fn unread(&self) -> UnreadLog {
+        let streams = self.streams.iter().flatten();
+        UnreadLog {
+            container: self.id.clone(),
+            bytes: streams.map(|stream| stream.pending.bytes()).sum(),
+            has_failed: self.has_failed,
         }
     }
 

@@ -14,7 +14,7 @@ use decoders::pod_logs::{LineDecoder, TimestampedLine};
 use engine::{
     batch::LokiEntry,
     cluster::LoadMeter,
-    graph::{StateKind, StatePublisher},
+    graph::{ReadPass, StateKind, StatePublisher},
 };
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
@@ -35,7 +35,7 @@ use super::{
         pending::{PendingEntries, PendingLine},
         positions::TargetPosition,
         readers::TargetReader,
-        removal::{TargetRemoval, report_incomplete},
+        removal::{TargetRemoval, UnreadLog},
         resume::{ResumeFilter, resume_time},
     },
     Container, PodLogSource, TailerStatus,
@@ -133,6 +133,7 @@ impl ContainerTailer {
         position: TargetPosition<3>,
         rest: Option<ReusableState>,
         load: LoadMeter,
+        pass: ReadPass,
     ) -> Self {
         let labels = container.labels.clone();
         let rest = rest.unwrap_or_else(|| ReusableState {
@@ -146,7 +147,7 @@ impl ContainerTailer {
         Self {
             states: pods.states.publisher(),
             is_disconnected: false,
-            pending: PendingEntries::new(pods.output.clone(), labels, position),
+            pending: PendingEntries::new(pods.output.clone().with_pass(pass), labels, position),
             pods,
             container,
             load,
@@ -423,9 +424,11 @@ impl TargetReader for ContainerTailer {
         }
     }
 
-    fn report_unread(&self) {
-        if !self.pending.is_empty() || !self.last_error.is_empty() {
-            report_incomplete(&self.container.path(), &self.pods.incomplete_logs);
+    fn unread(&self) -> UnreadLog {
+        UnreadLog {
+            container: self.container.path(),
+            bytes: self.pending.bytes(),
+            has_failed: !self.last_error.is_empty(),
         }
     }
 

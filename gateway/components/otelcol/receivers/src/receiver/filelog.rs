@@ -53,12 +53,13 @@ use stanza::{AttributeTemplates as Attributes, ConfigError, OperatorPipeline, Sp
 use support::{
     ArgumentError, clock,
     files::{
-        FilePositions, FileTargets, Glob, GlobSearch, LabeledPattern, ListOrigin, StartPosition,
-        TailContext, TailSource, TailedFiles,
+        FilePositions, FileTargets, Glob, GlobSearch, LabeledPattern, ListOrigin, RetainedFiles,
+        StartPosition, TailContext, TailSource, TailedFiles,
     },
     positions::TargetPosition,
     rate_limited_log::RateLimitedLog,
     source_output::SourceOutput,
+    targets::ListVersion,
 };
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
@@ -384,6 +385,8 @@ pub struct Component {
     pinned_resource: BTreeMap<String, String>,
     /// Once cancelled, the receiver reads the rest of its files and ends.
     drain: CancellationToken,
+    /// The open files of a container, which outlive its receiver.
+    retained: Option<RetainedFiles>,
     ctx: ComponentContext,
 }
 
@@ -396,6 +399,7 @@ impl Component {
         resource: &BTreeMap<String, String>,
         positions: String,
         drain: CancellationToken,
+        retained: RetainedFiles,
     ) -> Self {
         self.arguments.output = output.clone();
         self.arguments.resource.extend(resource.clone());
@@ -403,6 +407,7 @@ impl Component {
         Self {
             positions,
             drain,
+            retained: Some(retained),
             ..self
         }
     }
@@ -417,7 +422,7 @@ impl graph::Component for Component {
             let storage = storage.storage();
             storage.context("storage cannot be used")?;
         }
-        FilelogSource::found(&arguments)?;
+        FilelogSource::found(&arguments, ListVersion::default())?;
         let positions = if arguments.use_loki_positions {
             ctx.id()
                 .replace("otelcol.receiver.filelog.", "loki.source.file.")
@@ -427,6 +432,7 @@ impl graph::Component for Component {
         Ok(Self {
             arguments,
             drain: CancellationToken::new(),
+            retained: None,
             pinned_resource: BTreeMap::new(),
             positions,
             ctx,
@@ -438,16 +444,20 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let (mut search, exclude) = FilelogSource::found(&self.arguments)?;
+        let (mut search, exclude) =
+            FilelogSource::found(&self.arguments, ListVersion::of_instance(&self.ctx))?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = FilelogSource::new(
+        let mut files = FilelogSource::new(
             &self.arguments,
             &self.positions,
             &self.pinned_resource,
             &self.ctx,
         )
         .await?;
+        if let Some(retained) = &self.retained {
+            files.work.retain_files_in(retained.clone());
+        }
         let rotated_away = files.find_rotated_away(&compile_globs(&self.arguments.include)?);
 
         let mut selector = None;
@@ -475,8 +485,8 @@ impl graph::Component for Component {
                 () = stop.cancelled() => break,
                 found = search.find(&self.ctx) => {
                     let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
-                    let FileTargets { list, origin } = found?;
-                    let found = list.into_iter();
+                    let searched = found?;
+                    let found = searched.list.iter();
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
                     let found = found.chain(rotated_away.iter().cloned());
                     let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
@@ -497,7 +507,7 @@ impl graph::Component for Component {
                         states.remove("");
                     }
                     if known.as_ref() != Some(&found) {
-                        logs.follow(found.clone(), origin).await?;
+                        logs.follow(found.clone(), &searched).await?;
                         known = Some(found);
                     }
                     if self.drain.is_cancelled() {
@@ -550,7 +560,10 @@ struct FilelogSource {
 
 impl FilelogSource {
     /// Compiles the include and exclude patterns.
-    fn found(arguments: &Arguments) -> Result<(GlobSearch, Vec<Glob>), ComponentError> {
+    fn found(
+        arguments: &Arguments,
+        version: ListVersion,
+    ) -> Result<(GlobSearch, Vec<Glob>), ComponentError> {
         let include = arguments.include.iter();
         let include: Vec<Target> = include
             .map(|pattern| Target::new([("__path__", pattern.as_str())]))
@@ -563,10 +576,7 @@ impl FilelogSource {
             arguments.exclude_older_than,
             arguments.poll_interval,
         );
-        search.set_targets(FileTargets {
-            list: include,
-            origin: ListOrigin::NewTargets,
-        });
+        search.set_targets(FileTargets::new(include, ListOrigin::NewTargets, version));
         Ok((search, exclude))
     }
 

@@ -24,6 +24,7 @@
 
 mod annotations;
 mod children;
+mod handover;
 mod log_slots;
 mod scrape_jobs;
 mod templates;
@@ -120,16 +121,31 @@ impl graph::Component for Component {
             .services()
             .metrics_endpoints()
             .register_untrusted_jobs();
-        let mut receivers = PodReceivers::open(&self.ctx, &self.arguments.output).await?;
+        let mut receivers = PodReceivers::open(&self.ctx, &self.arguments).await?;
         let result = stop
             .run_until_cancelled(self.watch_pods(&mut receivers).boxed())
             .await;
-        receivers.stop().await;
+        receivers.stop(&self.arguments).await;
         result.unwrap_or(Ok(()))
     }
 }
 
 impl Component {
+    async fn update_pod(&self, receivers: &mut PodReceivers, uid: &str, pod: Arc<DynamicObject>) {
+        let output = &self.arguments.output;
+        let mut requests = if self.arguments.use_annotations {
+            annotations::requests(&pod, &self.arguments)
+        } else {
+            Vec::new()
+        };
+        templates::add_requests(&self.templates, &pod, &mut requests);
+        requests.retain(|request| match request.log_key {
+            Some(_) => !output.logs.is_empty(),
+            None => !output.metrics.is_empty(),
+        });
+        receivers.update(uid, pod, requests).await;
+    }
+
     async fn watch_pods(&self, receivers: &mut PodReceivers) -> Result<(), ComponentError> {
         let client = kubernetes::connect(&self.arguments.client).await?;
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));
@@ -166,22 +182,15 @@ impl Component {
                 Ok(Event::Init) => listed.clear(),
                 Ok(Event::InitApply(pod) | Event::Apply(pod)) => {
                     let uid = pod.uid().unwrap_or_default();
-                    let output = &self.arguments.output;
-                    let mut requests = if self.arguments.use_annotations {
-                        annotations::requests(&pod, &self.arguments)
-                    } else {
-                        Vec::new()
-                    };
-                    templates::add_requests(&self.templates, &pod, &mut requests);
-                    requests.retain(|request| match request.log_key {
-                        Some(_) => !output.logs.is_empty(),
-                        None => !output.metrics.is_empty(),
-                    });
-
-                    receivers.update(&uid, requests).await;
+                    self.update_pod(receivers, &uid, Arc::new(pod)).await;
                     listed.insert(uid);
                 }
-                Ok(Event::InitDone) => receivers.retain(&listed).await,
+                Ok(Event::InitDone) => {
+                    for (uid, pod) in receivers.inherited_pods() {
+                        self.update_pod(receivers, &uid, pod).await;
+                    }
+                    receivers.retain(&listed).await;
+                }
                 Ok(Event::Delete(pod)) => {
                     let uid = pod.uid().unwrap_or_default();
                     listed.remove(&uid);

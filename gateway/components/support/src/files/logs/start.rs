@@ -8,7 +8,7 @@ use engine::{
 };
 use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 
-use super::TailedFiles;
+use super::{TailedFiles, has_path};
 use crate::{
     clock,
     files::{
@@ -17,7 +17,7 @@ use crate::{
         held_lines::{BackupFile, HeldLines},
         open_file::{OpenFile, UncommittedLines},
         reader::TailedFile,
-        succession::Predecessor,
+        succession::{Predecessor, SourceLease},
     },
 };
 
@@ -94,7 +94,8 @@ impl<S: TailSource> TailedFiles<S> {
         }
     }
 
-    /// Loads the backups of the files that are wanted or deleted, once. Deletes the others.
+    /// Loads the backups of the files that are wanted, or deleted and still matched, once.
+    /// Deletes the others.
     pub(super) async fn load_backups(&mut self) -> Result<(), ComponentError> {
         let store = self.source.work().held_lines.clone();
         let Some(store) = store.filter(|_| self.backups.is_none()) else {
@@ -122,7 +123,10 @@ impl<S: TailSource> TailedFiles<S> {
             if self.running.contains_key(&key) {
                 continue;
             }
-            if is_deleted || self.wanted.contains_key(&key) {
+            let paths = std::slice::from_ref(&key.path);
+            if self.wanted.contains_key(&key)
+                || is_deleted && !self.patterns.targets_of_paths(paths).is_empty()
+            {
                 backups.insert(key, held);
             } else {
                 drop(store.claim(&key));
@@ -159,10 +163,42 @@ impl<S: TailSource> TailedFiles<S> {
             // The predecessor's positions also determine where the other files start.
             new.clear();
         }
+        if self.is_adopting && !self.has_unopened && !self.version.is_partial {
+            self.adopt_deleted().await?;
+        }
         new.retain(|(key, _)| !self.detached.contains_key(key));
         let files = self.open(new).await?;
         self.schedule_polled(files);
         self.count();
+        Ok(())
+    }
+
+    /// Takes over the open files of removed sources that no search finds, because they were deleted.
+    async fn adopt_deleted(&mut self) -> Result<(), ComponentError> {
+        let source = self.source.clone();
+        let work = source.work();
+        let Some(mut paths) = work.positions.lease().and_then(SourceLease::offered_paths) else {
+            self.has_unopened = true;
+            return Ok(());
+        };
+        paths.retain(|path| !has_path(&self.running, path));
+        let find_deleted = move || {
+            paths.retain(|path| !Path::new(path).exists());
+            paths
+        };
+        let paths = engine::task::run_blocking(find_deleted)
+            .await
+            .context("failed to check for deleted files")?;
+        for (key, labels) in self.match_unlisted(paths).await? {
+            self.has_unopened |= !self.copy_position(&key)?;
+            if let Some((previous, _)) = self.detached.get_mut(&key) {
+                *previous = labels;
+            }
+        }
+        self.is_adopting = self.has_unopened;
+        if !self.is_adopting {
+            work.ctx.reload_gate().end_adoption();
+        }
         Ok(())
     }
 
@@ -179,7 +215,8 @@ impl<S: TailSource> TailedFiles<S> {
             .lease()
             .and_then(|lease| lease.take_offer(&store, key))
         {
-            self.detached.insert(key.clone(), (Labels::default(), file));
+            self.detached
+                .insert(key.clone(), (Labels::default(), file.open));
         }
         if positions.copy_position(&store, key)?
             && !self
@@ -287,7 +324,10 @@ impl<S: TailSource> TailedFiles<S> {
                             .is_some_and(|tailer| tailer.set_options(options))
                     };
                     if let Some(unusable) = open.take_if(is_unusable) {
-                        work.abandon(&key.path, unusable);
+                        work.closer.abandon(&key.path, unusable, position.get());
+                    }
+                    if let Some(open) = &mut open {
+                        open.set_registry(&known);
                     }
                     let open = open.unwrap_or_else(|| {
                         let disk = Arc::new(HostFileSystem);

@@ -3,14 +3,17 @@
 //! | Cause | The files are |
 //! |---|---|
 //! | new arguments | passed to the next instance, open and with their uncommitted lines |
-//! | removal | read to their end, unless a successor takes them over |
+//! | removal from the configuration | offered to successors, and else closed at their committed positions |
+//! | removal of its `foreach` item | read to their end, unless a successor takes them over |
 //! | shutdown | read to their end within the drain timeout |
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use engine::{batch::Labels, boxed, graph::ComponentError, services::Services};
-use parking_lot::Mutex;
-use tail::FileRegistry;
+use engine::{
+    boxed,
+    graph::{ADOPTION_TIMEOUT, ComponentContext, ComponentError, ReaderEnd},
+    services::Services,
+};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -20,12 +23,13 @@ use super::{TailedFiles, poll_all};
 use crate::files::{
     TailSource,
     file_positions::TailerKey,
-    open_file::{FileStage, OpenFile},
+    open_file::FileStage,
     reader::CloseCause,
+    retained::SuspendedFiles,
     succession::{FileClaim, SourceLease},
 };
 
-/// How long a removed source waits for its pipeline. The engine's default deadline is twice that.
+/// How long the source of a removed item waits for its pipeline. The engine's default deadline is twice that.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a file system may take to finish a read after an interrupt.
@@ -33,13 +37,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a stopping source checks its deadlines and the claims of successors.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The open files that one instance of a component leaves to the next.
-#[derive(Default)]
-pub(super) struct RetainedFiles {
-    pub(super) files: BTreeMap<TailerKey, (Labels, OpenFile)>,
-    pub(super) known: Vec<Arc<FileRegistry>>,
-}
 
 /// Has one receiver for each running file source.
 #[derive(Default)]
@@ -72,10 +69,13 @@ impl<S: TailSource> TailedFiles<S> {
         self.save_search_time();
 
         let is_complete = self.interrupt_all().await;
-        let cause = match work.ctx.services().shutdown().limits() {
-            Some(_) => Some(CloseCause::Shutdown),
-            None if lease.is_some_and(SourceLease::is_removed) => Some(CloseCause::SourceRemoved),
-            None => None,
+        let gate = work.ctx.reload_gate();
+        let is_shutdown = || work.ctx.services().shutdown().limits().is_some();
+        let is_removed = lease.is_some_and(SourceLease::is_removed);
+        let cause = if is_shutdown() {
+            Some(CloseCause::Shutdown)
+        } else {
+            (gate.end() == Some(ReaderEnd::ItemRemoved)).then_some(CloseCause::ItemRemoved)
         };
         if let Some(cause) = cause.filter(|_| is_complete) {
             if let Err(error) = self.read_on(cause).await {
@@ -89,27 +89,29 @@ impl<S: TailSource> TailedFiles<S> {
         for file in self.take_waiting() {
             self.detach(file);
         }
-        let files = std::mem::take(&mut self.detached);
-        if cause.is_none() && is_complete && lease.is_some() {
-            let known = std::mem::take(&mut self.known);
-            *work.ctx.reload_state::<Mutex<RetainedFiles>>().lock() =
-                RetainedFiles { files, known };
-            return;
+        self.suspend_detached();
+        let mut files = std::mem::take(&mut self.suspended);
+        if is_complete && !is_shutdown() && gate.end() != Some(ReaderEnd::ItemRemoved) {
+            if let Some(lease) = lease
+                && (is_removed || gate.end() == Some(ReaderEnd::Removed))
+            {
+                files = offer(&work.ctx, lease, files).await;
+            } else if let Some(retained) = &work.retained {
+                retained.put(files, std::mem::take(&mut self.known), work.closer.clone());
+                return;
+            }
         }
 
-        let component = work.ctx.id().clone();
-        let abandoned = engine::task::run_blocking(move || {
-            for (key, (_, file)) in files {
-                source.work().abandon(&key.path, file);
-            }
-        });
+        let component = work.ctx.id();
+        let closer = work.closer.clone();
+        let abandoned = engine::task::run_blocking(move || closer.stop(files));
         if !matches!(timeout(READ_TIMEOUT, abandoned).await, Ok(Ok(()))) {
             tracing::error!(%component, "failed to count the unread lines of deleted files");
         }
     }
 
     /// Ends all tasks, and makes their files idle. Returns false if a read hangs.
-    async fn interrupt_all(&mut self) -> bool {
+    pub(super) async fn interrupt_all(&mut self) -> bool {
         std::mem::take(&mut self.interrupt).cancel();
         loop {
             match timeout(READ_TIMEOUT, self.reading.join_next()).await {
@@ -133,6 +135,17 @@ impl<S: TailSource> TailedFiles<S> {
         let started_at = Instant::now();
         if self.is_out_of_time(started_at) {
             return Ok(());
+        }
+        if let Some(lease) = self.source.work().positions.lease() {
+            lease.begin_finishing();
+        }
+        // A reader that has had no list yet continues the files of its own configuration.
+        for (key, file) in std::mem::take(&mut self.suspended) {
+            if file.revision == self.version.revision {
+                self.resume(key, file)?;
+            } else {
+                self.suspended.insert(key, file);
+            }
         }
         let (mut files, _) = poll_all(self.take_waiting()).await?;
         files.extend(self.open(Vec::new()).await?);
@@ -163,9 +176,8 @@ impl<S: TailSource> TailedFiles<S> {
                 self.idle.extend(files);
             }
         }
-        for (key, file) in lease.map(SourceLease::withdraw_offers).unwrap_or_default() {
-            self.detached.insert(key, (Labels::default(), file));
-        }
+        self.suspended
+            .extend(lease.into_iter().flat_map(SourceLease::withdraw_offers));
         Ok(())
     }
 
@@ -178,15 +190,19 @@ impl<S: TailSource> TailedFiles<S> {
         let index = self.idle.iter().position(|file| {
             file.open.stage != FileStage::Tailing && file.key == *key && file.may_be_irreplaceable()
         });
-        FileClaim::Released(index.map(|index| {
-            let mut open = self.idle.swap_remove(index).open;
-            open.lines.rewind();
-            open
-        }))
+        if let Some(index) = index {
+            let file = self.idle.swap_remove(index);
+            self.detach(file);
+            self.suspend_detached();
+        }
+        FileClaim::Released(self.suspended.remove(key).map(Box::new))
     }
 
     fn is_out_of_time(&self, started_at: Instant) -> bool {
         let work = self.source.work();
+        if work.pass.is_revoked() {
+            return true;
+        }
         let Some(limits) = work.ctx.services().shutdown().limits() else {
             return started_at.elapsed() >= REMOVAL_TIMEOUT
                 || work.positions.lease().is_some_and(SourceLease::is_awaited);
@@ -201,4 +217,28 @@ impl<S: TailSource> TailedFiles<S> {
                 .stall_timeout
                 .is_some_and(|limit| progressed_at.elapsed() >= limit)
     }
+}
+
+/// Keeps the files open while a renamed source may take them over. Returns the others.
+async fn offer(
+    ctx: &ComponentContext,
+    lease: &SourceLease,
+    files: SuspendedFiles,
+) -> SuspendedFiles {
+    let started_at = Instant::now();
+    lease.offer_all(files);
+    while lease.has_offers()
+        && started_at.elapsed() < ADOPTION_TIMEOUT
+        && ctx.services().shutdown().limits().is_none()
+    {
+        if lease.is_awaited() || !lease.is_removed() {
+            // The next holder of the lease takes the offers.
+            return SuspendedFiles::new();
+        }
+        let adopted = ctx.reload_gate().adoptions_ended();
+        if timeout(CHECK_INTERVAL, adopted).await.is_ok() {
+            break;
+        }
+    }
+    lease.withdraw_offers()
 }

@@ -152,6 +152,7 @@ async fn operators_cannot_change_the_identity_of_a_container() {
             &identity,
             "pod".to_owned(),
             CancellationToken::new(),
+            RetainedFiles::default(),
         );
     tokio::spawn(Arc::new(receiver).run(CancellationToken::new()));
 

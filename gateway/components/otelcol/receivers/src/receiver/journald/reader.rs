@@ -36,7 +36,8 @@ impl Component {
                 .for_signal(Signal::Logs)
                 .clone(),
         )
-        .counted_in_batches();
+        .counted_in_batches()
+        .with_pass(self.ctx.reload_gate().pass());
         let component = &**self.ctx.id();
         let failures = RateLimitedLog::for_component(&self.ctx);
 

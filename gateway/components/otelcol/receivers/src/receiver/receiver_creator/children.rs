@@ -1,7 +1,7 @@
 //! Starts and stops the receivers of each pod.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -11,7 +11,9 @@ use engine::graph::{
     TargetState,
 };
 use futures::{FutureExt, future::BoxFuture};
+use kube::core::DynamicObject;
 use otelcol_shared::OutputBlock;
+use support::files::RetainedFiles;
 use syntax::{
     Decoder, Evaluator, SourceFile,
     eval::EmptyScope,
@@ -21,7 +23,9 @@ use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    Arguments,
     annotations::ReceiverRequest,
+    handover::{LogHandover, PodLogs},
     log_slots::{LogSlots, key_of},
     scrape_jobs::TemplateJobs,
 };
@@ -69,6 +73,8 @@ struct ChildReceiver {
     stop: CancellationToken,
     /// Makes a log receiver read the rest of its files and end.
     drain: CancellationToken,
+    /// Where a log receiver leaves its open files.
+    files: RetainedFiles,
     /// Empty if the receiver could not be built.
     task: JoinSet<()>,
 }
@@ -78,12 +84,23 @@ impl ChildReceiver {
         self.stop.cancel();
         self.task.join_next().await;
     }
+
+    /// The open files of a stopped log receiver, with their key.
+    fn into_files(self) -> Option<(String, RetainedFiles)> {
+        Some((self.request.log_key?, self.files))
+    }
 }
 
 pub(super) struct PodReceivers {
     by_pod: BTreeMap<String, Vec<ChildReceiver>>,
-    /// The log receivers of deleted pods that still have unread lines.
+    /// The log receivers that are no longer requested, but still have unread lines.
     draining: BTreeMap<String, Vec<ChildReceiver>>,
+    /// The last versions of the pods that have log receivers.
+    pods: HashMap<String, Arc<DynamicObject>>,
+    /// The pods of the previous instance that this one has not seen yet.
+    inherited: BTreeMap<String, PodLogs>,
+    /// Whether the previous instance watched the same pods.
+    has_same_pods: bool,
     slots: LogSlots,
     output: OutputBlock,
     stop: CancellationToken,
@@ -93,37 +110,80 @@ pub(super) struct PodReceivers {
 impl PodReceivers {
     pub(super) async fn open(
         ctx: &ComponentContext,
-        output: &OutputBlock,
+        arguments: &Arguments,
     ) -> Result<Self, ComponentError> {
-        let slots = LogSlots::open(ctx).await?;
+        let handover = LogHandover::take(ctx, arguments).await;
+        let slots = LogSlots::open(ctx, handover.as_ref().map(|it| it.first_run)).await?;
         Ok(Self {
+            pods: HashMap::new(),
+            has_same_pods: handover
+                .as_ref()
+                .is_some_and(|it| it.has_same_pods(arguments)),
+            inherited: handover.map(|it| it.pods).unwrap_or_default(),
             by_pod: BTreeMap::new(),
             draining: BTreeMap::new(),
             slots,
-            output: output.clone(),
+            output: arguments.output.clone(),
             stop: CancellationToken::new(),
             ctx: ctx.clone(),
         })
     }
 
     /// Replaces the receivers of a pod whose request has changed.
-    pub(super) async fn update(&mut self, uid: &str, requests: Vec<ReceiverRequest>) {
+    pub(super) async fn update(
+        &mut self,
+        uid: &str,
+        pod: Arc<DynamicObject>,
+        requests: Vec<ReceiverRequest>,
+    ) {
+        let is_continued = |child: &ChildReceiver| {
+            let key = &child.request.log_key;
+            key.is_none() || requests.iter().any(|request| request.log_key == *key)
+        };
         let children = self.by_pod.entry(uid.to_owned()).or_default();
-        for child in children.iter_mut() {
-            if !requests.contains(&child.request) {
-                child.stop().await;
-            }
+        let changed = children.extract_if(.., |child| !requests.contains(&child.request));
+        let (mut stopping, ended): (Vec<_>, Vec<_>) = changed.partition(is_continued);
+        if let Some(draining) = self.draining.get_mut(uid) {
+            stopping.extend(draining.extract_if(.., |child| is_continued(child)));
         }
-        children.retain(|child| !child.stop.is_cancelled());
+        for child in ended {
+            child.drain.cancel();
+            self.draining.entry(uid.to_owned()).or_default().push(child);
+        }
+
+        let mut files = self
+            .inherited
+            .remove(uid)
+            .map(|logs| logs.files)
+            .unwrap_or_default();
+        for mut child in stopping {
+            child.stop().await;
+            files.extend(child.into_files());
+        }
+        if requests.iter().any(|request| request.log_key.is_some()) {
+            self.pods.insert(uid.to_owned(), pod);
+        }
         for request in requests {
             let is_running = self.by_pod[uid]
                 .iter()
                 .any(|child| child.request == request);
             if !is_running {
-                let child = self.start(uid, request).await;
+                let files = request.log_key.as_ref().and_then(|key| files.remove(key));
+                let child = self.start(uid, request, files.unwrap_or_default()).await;
                 self.by_pod.entry(uid.to_owned()).or_default().push(child);
             }
         }
+    }
+
+    /// After the first list of pods, returns the deleted ones whose logs are still open, with their
+    /// UIDs.
+    pub(super) fn inherited_pods(&mut self) -> Vec<(String, Arc<DynamicObject>)> {
+        if !self.has_same_pods {
+            self.inherited.clear();
+        }
+        let pods = self.inherited.iter();
+        pods.map(|(uid, logs)| (uid.clone(), logs.pod.clone()))
+            .collect()
     }
 
     /// Stops the scrapers of a deleted pod. Its logs are read to their end.
@@ -144,7 +204,8 @@ impl PodReceivers {
         self.draining.retain(|uid, children| {
             children
                 .retain_mut(|child| child.task.try_join_next().is_none() && !child.task.is_empty());
-            if children.is_empty() {
+            if children.is_empty() && !self.by_pod.contains_key(uid) {
+                self.pods.remove(uid);
                 let drained = key_of(uid);
                 self.slots.retain(|pod| pod != drained);
             }
@@ -168,12 +229,31 @@ impl PodReceivers {
         self.slots.retain(|pod| keys.contains(&pod));
     }
 
-    pub(super) async fn stop(self) {
+    /// Stops all receivers, and offers their open files to the next instance.
+    pub(super) async fn stop(self, arguments: &Arguments) {
         self.stop.cancel();
-        for children in self.by_pod.into_values().chain(self.draining.into_values()) {
+        let mut pods = self.inherited;
+        pods.retain(|_, _| self.has_same_pods);
+        for (uid, children) in self.by_pod.into_iter().chain(self.draining) {
             for mut child in children {
                 child.stop().await;
+                if let Some(pod) = self.pods.get(&uid) {
+                    let logs = pods.entry(uid.clone()).or_insert_with(|| PodLogs {
+                        pod: pod.clone(),
+                        files: HashMap::new(),
+                    });
+                    logs.files.extend(child.into_files());
+                }
             }
+        }
+        if self.ctx.services().shutdown().limits().is_none() {
+            let handover = LogHandover {
+                pods,
+                first_run: self.slots.first_run,
+                node: arguments.node.clone(),
+                client: arguments.client.clone(),
+            };
+            handover.offer(&self.ctx);
         }
     }
 
@@ -225,12 +305,17 @@ impl PodReceivers {
         }
     }
 
-    async fn start(&self, uid: &str, request: ReceiverRequest) -> ChildReceiver {
+    async fn start(
+        &self,
+        uid: &str,
+        request: ReceiverRequest,
+        files: RetainedFiles,
+    ) -> ChildReceiver {
         let (ctx, health) = self.ctx.child();
         let stop = self.stop.child_token();
         let mut task = JoinSet::new();
         let drain = CancellationToken::new();
-        match self.build(uid, &request, &drain, ctx.clone()).await {
+        match self.build(uid, &request, &drain, &files, ctx.clone()).await {
             Ok(run) => {
                 task.spawn(supervise_receiver(
                     run,
@@ -246,6 +331,7 @@ impl PodReceivers {
             health,
             stop,
             drain,
+            files,
             task,
         }
     }
@@ -255,6 +341,7 @@ impl PodReceivers {
         uid: &str,
         request: &ReceiverRequest,
         drain: &CancellationToken,
+        files: &RetainedFiles,
         ctx: ComponentContext,
     ) -> Result<RunReceiver, ComponentError> {
         if let Some(container) = &request.log_key {
@@ -265,6 +352,7 @@ impl PodReceivers {
                 &request.attributes,
                 positions,
                 drain.clone(),
+                files.clone(),
             )));
         }
 

@@ -14,7 +14,7 @@ const FIRST_RUN: u64 = 2;
 pub(super) struct LogSlots {
     /// The slot number and pod of each container.
     assignments: PositionStore<2>,
-    first_run: u64,
+    pub(super) first_run: u64,
     ctx: ComponentContext,
 }
 
@@ -23,13 +23,19 @@ pub(super) fn key_of(name: &str) -> u64 {
 }
 
 impl LogSlots {
-    pub(super) async fn open(ctx: &ComponentContext) -> Result<Self, ComponentError> {
+    /// `inherited` is the first run of the component that this one replaces.
+    pub(super) async fn open(
+        ctx: &ComponentContext,
+        inherited: Option<u64>,
+    ) -> Result<Self, ComponentError> {
         let assignments =
             PositionStore::open(ctx.services().wal(), ctx.id(), ["slot", "pod"]).await?;
         let entry = assignments.for_key(FIRST_RUN)?;
         let first_run = entry
             .get()
-            .map_or_else(clock::nanoseconds, |[time, _]| time);
+            .map(|[time, _]| time)
+            .or(inherited)
+            .unwrap_or_else(clock::nanoseconds);
         entry.set([first_run, 0]);
         Ok(Self {
             assignments,
