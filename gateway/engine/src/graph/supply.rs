@@ -6,7 +6,12 @@ use std::{
 };
 
 use super::{
-    Definition, definition::ComponentInstance, engine::Nodes, node::GraphNode, plan::PlannedNode,
+    Definition,
+    definition::ComponentInstance,
+    engine::Nodes,
+    module::parent,
+    node::GraphNode,
+    plan::{BlockKind, PlannedNode},
 };
 use crate::discovery::Target;
 
@@ -73,6 +78,12 @@ fn find_suppliers<'a>(
     let mut suppliers = Vec::new();
     let mut visited = BTreeSet::new();
     let mut pending: Vec<&Arc<str>> = user.needs().collect();
+    if is_transitive {
+        // The variable of a `foreach` is not a reference, but carries the targets of its collection.
+        let scopes = scopes_of(&user.id).filter_map(|scope| nodes.get(scope));
+        let foreaches = scopes.filter(|node| matches!(node.planned.kind, BlockKind::Foreach));
+        pending.extend(foreaches.flat_map(|node| node.planned.needs()));
+    }
     while let Some(id) = pending.pop() {
         let Some(node) = nodes.get(id).filter(|_| visited.insert(id)) else {
             continue;
@@ -87,4 +98,10 @@ fn find_suppliers<'a>(
         }
     }
     suppliers
+}
+
+/// The IDs of the scopes around a node, innermost first.
+pub(super) fn scopes_of(id: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(parent(id)), |scope| Some(parent(scope)))
+        .take_while(|scope| !scope.is_empty())
 }

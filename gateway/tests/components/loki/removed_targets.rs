@@ -359,6 +359,10 @@ async fn deleted_file_stops_when_its_source_supplier_or_pattern_is_gone() {
         (GLOB, EXCLUDE),
         (DISCOVERED, DROP_TARGET),
         (FOREACH, DROP_TARGET),
+        (
+            &FOREACH.replace("var =", "id = \"__address__\"\nvar ="),
+            DROP_TARGET,
+        ),
         (FOREACH, ("[each]", "[]")),
         (FILELOG, EXCLUDE_IN_FILELOG),
         (CREATOR, CHANGE_RULE),
@@ -373,6 +377,19 @@ async fn deleted_file_stops_when_its_source_supplier_or_pattern_is_gone() {
             !agent.received().contains(&"job unread".to_owned()),
             "{after}"
         );
+    }
+}
+
+#[tokio::test]
+async fn removed_item_is_read_through_its_own_stages() {
+    let stage = "\"own\" {\nstage.static_labels { values = {item = each.__path__} }\n";
+    let (_, config) = edited(FOREACH, ("\"own\" {", stage));
+    let (agent, gateway) = BlockedAgent::start(&config, "").await;
+    agent.delete_target().await;
+    agent.assert_each_line_arrives_once(gateway, &config).await;
+    for (tenant, labels) in agent.loki.names() {
+        let item = format!("item={:?}", agent.path(&format!("{tenant}.txt")));
+        assert!(labels.contains(&item), "{labels}");
     }
 }
 

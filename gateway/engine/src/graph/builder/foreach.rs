@@ -129,7 +129,8 @@ impl GraphBuilder<'_> {
         let mut retained = None;
         match arguments {
             Some(arguments) => {
-                let mut items = identify_items(&arguments, &self.settings.library);
+                let mut items =
+                    identify_items(&arguments, &self.settings.library, selection.reads_logs);
                 if self.needs_pending_node(&node) {
                     let missing =
                         self.retain_items(&node, arguments, &items)
@@ -166,7 +167,8 @@ impl GraphBuilder<'_> {
         }
         let attributes = running.exports.as_object()?;
         arguments.collection = syntax::FromValue::from_value(attributes.get("collection")?).ok()?;
-        let previous = identify_items(&arguments, &self.settings.library);
+        let reads_logs = running.planned.selection.reads_logs;
+        let previous = identify_items(&arguments, &self.settings.library, reads_logs);
         let mut retained = running
             .planned
             .retained
@@ -245,12 +247,20 @@ fn template_text(node: &PlannedNode) -> Option<&str> {
 }
 
 /// Pairs each item with the name of its scope. Items with the same identifier are numbered.
-fn identify_items(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Value)> {
+///
+/// All targets have the same identifier, which the names of stored queues depend on. If the template
+/// `reads_logs`, their labels are used, so that a log never moves to the stages of another item.
+fn identify_items(
+    arguments: &Arguments,
+    library: &Library,
+    reads_logs: bool,
+) -> Vec<(Arc<str>, Value)> {
     let mut occurrences: HashMap<String, usize> = HashMap::new();
     let items = arguments.collection.iter().map(|item| {
         let field = item.as_object().filter(|_| !arguments.id.is_empty());
         let field = field.and_then(|object| object.get(&arguments.id).cloned());
-        let identity = field.unwrap_or_else(|| item.clone());
+        let labels = || item.as_object().filter(|_| reads_logs).map(Value::Object);
+        let identity = field.or_else(labels).unwrap_or_else(|| item.clone());
         let key = item_fingerprint(&identity, arguments.hash_string_id, library);
         let count = occurrences.entry(key.clone()).or_default();
         *count += 1;
@@ -339,13 +349,13 @@ mod tests {
                 vec![&format!("foreach_{abc_hash}_1")],
             ),
         ] {
-            let items = identify_items(&arguments, &library);
+            let items = identify_items(&arguments, &library, false);
             let items: Vec<&str> = items.iter().map(|(id, _)| &**id).collect();
             assert_eq!(items, expected);
         }
 
         let whole = arguments(vec![named("x"), named("y")], "other", false);
-        let items = identify_items(&whole, &library);
+        let items = identify_items(&whole, &library, false);
         assert_eq!(items[0].0.len(), "foreach__1".len() + 64);
         assert_ne!(items[0].0, items[1].0);
     }

@@ -18,7 +18,11 @@ const SELECTING_ARGUMENTS: [&str; 3] = ["targets", "include", "exclude"];
 
 /// A hash for each reader, supplier of targets, and custom component in a template.
 #[derive(Clone, Debug, Default)]
-pub(in crate::graph) struct TemplateSelection(Arc<BTreeSet<u64>>);
+pub(in crate::graph) struct TemplateSelection {
+    hashes: Arc<BTreeSet<u64>>,
+    /// Whether the template has a log reader.
+    pub(super) reads_logs: bool,
+}
 
 impl TemplateSelection {
     pub(super) fn new(
@@ -31,14 +35,18 @@ impl TemplateSelection {
             registry,
             hashes: BTreeSet::new(),
             declares: Vec::new(),
+            reads_logs: false,
         };
         collector.add_body(catalogue, source, template);
-        Self(Arc::new(collector.hashes))
+        Self {
+            hashes: Arc::new(collector.hashes),
+            reads_logs: collector.reads_logs,
+        }
     }
 
     /// Whether `newer` has neither changed nor removed any of these parts.
     pub(in crate::graph) fn is_kept_in(&self, newer: &Self) -> bool {
-        self.0.is_subset(&newer.0)
+        self.hashes.is_subset(&newer.hashes)
     }
 }
 
@@ -47,6 +55,7 @@ struct SelectionCollector<'a> {
     hashes: BTreeSet<u64>,
     /// The custom components that have been visited.
     declares: Vec<Arc<Block>>,
+    reads_logs: bool,
 }
 
 impl SelectionCollector<'_> {
@@ -72,6 +81,7 @@ impl SelectionCollector<'_> {
             Some(definition) if definition.exports_targets() => text += source.slice(block.span),
             Some(definition) if definition.reader.is_none() => return,
             reader => {
+                self.reads_logs |= reader.is_some();
                 for attribute in block.body.attributes() {
                     let name = attribute.name.text.as_str();
                     if name != "forward_to"

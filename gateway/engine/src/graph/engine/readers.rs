@@ -24,11 +24,10 @@ use crate::graph::{
     ConfigRevision, Definition, ReaderEnd, ReaderKind, ReloadGate, RemovedReaders, TargetSupply,
     builder::{PreparedNode, RETENTION_MAX, TemplateSelection},
     gate::{AdoptionToken, GateRegistry},
-    module::parent,
     node::GraphNode,
     plan::BlockKind,
     supervise::StartState,
-    supply::supplier_ids,
+    supply::{scopes_of, supplier_ids},
 };
 
 /// How long a configuration change waits for batches in flight, and then for replaced components to
@@ -373,12 +372,6 @@ fn exports_previous_targets(node: &GraphNode) -> bool {
     node.has_pending_exports
         && !node.has_pending_arguments
         && matches!(targets, Some(Value::Array(targets)) if !targets.is_empty())
-}
-
-/// The IDs of the scopes around a node, innermost first.
-fn scopes_of(id: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(parent(id)), |scope| Some(parent(scope)))
-        .take_while(|scope| !scope.is_empty())
 }
 
 fn collection_text(foreach: &GraphNode) -> Option<String> {
