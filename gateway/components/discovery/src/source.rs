@@ -114,8 +114,10 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
             return Ok(None);
         }
         let source = Arc::new(S::new(change.new.clone())?);
-        let update = ComponentUpdate::send(&self.source, (source, change.is_discovery_pending));
-        Ok(Some(update.with_delayed_exports()))
+        Ok(Some(ComponentUpdate::send(
+            &self.source,
+            (source, change.is_discovery_pending),
+        )))
     }
 
     fn exports(&self) -> Exports {

@@ -263,6 +263,11 @@ impl ComponentContext {
         self.publisher.publish(&self.id, exports.to_object(), true);
     }
 
+    /// Discards the published exports that the engine has not applied yet.
+    pub fn withdraw_exports(&self) {
+        self.publisher.withdraw();
+    }
+
     /// Whether the arguments of [`Component::build`] depended on discovery that had no result yet.
     /// Later values arrive with their arguments, in [`Component::update`].
     pub fn was_discovery_pending(&self) -> bool {

@@ -22,6 +22,14 @@ pub(super) struct PublishedExports {
     pub(super) is_pending: bool,
     /// When they were published.
     pub(super) at: Instant,
+    /// The instance's number of withdrawals at that time, and its current one.
+    withdrawals: (u64, Arc<AtomicU64>),
+}
+
+impl PublishedExports {
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.withdrawals.0 != self.withdrawals.1.load(Ordering::Relaxed)
+    }
 }
 
 /// The sending half of the channel to the engine.
@@ -31,6 +39,7 @@ pub(super) struct ExportPublisher {
     instance: u64,
     last: Arc<AtomicU64>,
     waiting: Arc<AtomicU64>,
+    withdrawals: Arc<AtomicU64>,
 }
 
 impl ExportPublisher {
@@ -46,6 +55,7 @@ impl ExportPublisher {
             instance,
             last,
             waiting,
+            withdrawals: Arc::default(),
         };
         (publisher, receiver)
     }
@@ -55,6 +65,7 @@ impl ExportPublisher {
         let instance = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         Self {
             instance,
+            withdrawals: Arc::default(),
             ..self.clone()
         }
     }
@@ -62,6 +73,11 @@ impl ExportPublisher {
     /// The instance number.
     pub(super) fn instance(&self) -> u64 {
         self.instance
+    }
+
+    /// Makes the engine ignore the exports of this instance that it has not applied yet.
+    pub(super) fn withdraw(&self) {
+        self.withdrawals.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn publish(&self, id: &Arc<str>, exports: Value, is_pending: bool) {
@@ -73,6 +89,10 @@ impl ExportPublisher {
             exports,
             is_pending,
             at: Instant::now(),
+            withdrawals: (
+                self.withdrawals.load(Ordering::Relaxed),
+                self.withdrawals.clone(),
+            ),
         });
     }
 }

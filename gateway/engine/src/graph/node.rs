@@ -357,6 +357,7 @@ impl GraphNode {
         mut update: ComponentUpdate,
     ) -> bool {
         let exports = update.exports.take();
+        self.has_pending_exports |= update.is_pending;
         update.apply();
         if let Some(work) = &mut self.work {
             work.arguments = arguments;

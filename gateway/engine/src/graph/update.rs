@@ -38,7 +38,9 @@ impl<A: Clone + PartialEq> ArgumentChange<'_, A> {
 #[must_use]
 pub struct ComponentUpdate {
     pub(super) exports: Option<Value>,
-    pub(super) delays_exports: bool,
+    /// Whether `exports` may lack targets until the component publishes others.
+    pub(super) is_pending: bool,
+    for_configuration: Option<Box<dyn FnOnce(Self) -> Self + Send>>,
     action: Box<dyn FnOnce() + Send>,
 }
 
@@ -47,7 +49,8 @@ impl ComponentUpdate {
     pub fn new(action: impl FnOnce() + Send + 'static) -> Self {
         Self {
             exports: None,
-            delays_exports: false,
+            is_pending: false,
+            for_configuration: None,
             action: Box::new(action),
         }
     }
@@ -65,18 +68,36 @@ impl ComponentUpdate {
         })
     }
 
-    /// Also replaces the exports. A component that publishes its exports must not use this,
-    /// because exports that it published earlier could be applied later.
+    /// Also replaces the exports. A component that publishes its exports must withdraw
+    /// them in the action, because they could be applied later.
     pub fn with_exports(mut self, exports: &impl syntax::Exports) -> Self {
         self.exports = Some(exports.to_object());
         self
     }
 
-    /// Declares that the component publishes the resulting targets later. A configuration change
-    /// then replaces the component instead.
-    pub fn with_delayed_exports(mut self) -> Self {
-        self.delays_exports = true;
-        self
+    /// Marks the exports as pending if `is_pending`, until the component publishes complete ones.
+    pub fn pending_if(self, is_pending: bool) -> Self {
+        Self { is_pending, ..self }
+    }
+
+    /// Sets how a configuration change extends the update. A component that would publish its new
+    /// targets later must export them at once, so that log readers get them in the same swap.
+    pub fn on_configuration_change(
+        self,
+        extend: impl FnOnce(Self) -> Self + Send + 'static,
+    ) -> Self {
+        Self {
+            for_configuration: Some(Box::new(extend)),
+            ..self
+        }
+    }
+
+    /// The update to apply in a configuration change.
+    pub(super) fn into_configuration_change(mut self) -> Self {
+        match self.for_configuration.take() {
+            Some(extend) => extend(self),
+            None => self,
+        }
     }
 
     /// Applies the update to the component.

@@ -74,8 +74,18 @@ pub struct Component {
     sync_period: Duration,
     path_targets: TargetFeed<()>,
     ctx: ComponentContext,
-    /// The exported files, and whether they were found with pending targets.
-    exported: Mutex<(Vec<Target>, bool)>,
+    exported: Arc<Mutex<ExportedFiles>>,
+}
+
+#[derive(Debug)]
+struct ExportedFiles {
+    targets: Vec<Target>,
+    /// Whether they were found with pending targets.
+    is_pending: bool,
+    /// The number of configuration changes. A search for earlier patterns must not be exported.
+    generation: u64,
+    /// Whether the engine may not have `is_pending` yet.
+    must_publish: bool,
 }
 
 impl graph::Component for Component {
@@ -91,7 +101,12 @@ impl graph::Component for Component {
             sync_period: arguments.sync_period,
             path_targets: TargetFeed::new((), arguments.path_targets, &ctx),
             ctx,
-            exported: Mutex::new((targets, is_pending)),
+            exported: Arc::new(Mutex::new(ExportedFiles {
+                targets,
+                is_pending,
+                generation: 0,
+                must_publish: false,
+            })),
         })
     }
 
@@ -101,17 +116,44 @@ impl graph::Component for Component {
             |arguments| &mut arguments.path_targets,
             |_| Ok(None),
         )?;
-        Ok(update.map(ComponentUpdate::with_delayed_exports))
+        let path_targets = change.new.path_targets.clone();
+        let ignore_older_than = self.ignore_older_than;
+        let is_pending = change.is_discovery_pending;
+        let exported = self.exported.clone();
+        let ctx = self.ctx.clone();
+        let export_at_once = move |update: ComponentUpdate| {
+            // The arguments have been validated.
+            let patterns = LabeledPattern::all(&path_targets).unwrap_or_default();
+            let targets = LabeledPattern::find(&patterns, ignore_older_than);
+            let exports = Exports {
+                targets: targets.clone(),
+            };
+            let apply = move || {
+                let mut exported = exported.lock();
+                *exported = ExportedFiles {
+                    targets,
+                    is_pending,
+                    generation: exported.generation + 1,
+                    must_publish: true,
+                };
+                ctx.withdraw_exports();
+                update.apply();
+            };
+            ComponentUpdate::new(apply)
+                .with_exports(&exports)
+                .pending_if(is_pending)
+        };
+        Ok(update.map(|update| update.on_configuration_change(export_at_once)))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            targets: self.exported.lock().0.clone(),
+            targets: self.exported.lock().targets.clone(),
         }
     }
 
     fn has_pending_exports(&self) -> bool {
-        self.exported.lock().1
+        self.exported.lock().is_pending
     }
 
     fn targets_of_paths(&self, paths: &[String], _: &[Target]) -> Vec<Target> {
@@ -119,30 +161,49 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let mut search = GlobSearch::new(&[], self.ignore_older_than, self.sync_period);
-        search.is_whole_work = true;
-        let states = self.ctx.states().publisher();
-        let mut changes = self.path_targets.subscribe();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                targets = changes.next_list() => search.set_targets(FileTargets::accept(&targets, &states)),
-                found = search.find(&self.ctx) => self.export(found?),
-            }
+        while let Some(result) = stop.run_until_cancelled(self.search()).await {
+            result?;
         }
+        Ok(())
     }
 }
 
 impl Component {
+    /// Searches until the configuration changes the patterns. Nothing of the previous ones is kept.
+    async fn search(&self) -> Result<(), ComponentError> {
+        let mut search = GlobSearch::new(&[], self.ignore_older_than, self.sync_period);
+        search.is_whole_work = true;
+        let states = self.ctx.states().publisher();
+        let (generation, mut changes) = {
+            let exported = self.exported.lock();
+            (exported.generation, self.path_targets.subscribe())
+        };
+        while self.exported.lock().generation == generation {
+            tokio::select! {
+                targets = changes.next_list() => search.set_targets(FileTargets::accept(&targets, &states)),
+                found = search.find(&self.ctx) => self.export(found?, generation),
+            }
+        }
+        Ok(())
+    }
+
     /// Publishes the result of a search if it has changed.
-    fn export(&self, found: FileTargets) {
+    fn export(&self, found: FileTargets, generation: u64) {
         let is_pending = found.origin == ListOrigin::PendingTargets;
-        let found = (found.list, is_pending);
-        if *self.exported.lock() == found {
+        let mut exported = self.exported.lock();
+        let is_known = exported.targets == found.list && exported.is_pending == is_pending;
+        if exported.generation != generation || is_known && !exported.must_publish {
             return;
         }
-        *self.exported.lock() = found;
-        let exports = graph::Component::exports(self);
+        *exported = ExportedFiles {
+            targets: found.list.clone(),
+            is_pending,
+            generation,
+            must_publish: false,
+        };
+        let exports = Exports {
+            targets: found.list,
+        };
         if is_pending {
             self.ctx.publish_pending(&exports);
         } else {

@@ -40,10 +40,10 @@ impl GraphBuilder<'_> {
                         .insert(node.id.clone(), existing.exports.clone());
                     return self.prepared.push(PreparedNode::Kept(node, None));
                 }
-                // Readers must get the targets of the new configuration in the same swap.
-                Ok(NodeChange::Update(update))
-                    if update.delays_exports && environment.is_configuration_change => {}
-                Ok(NodeChange::Update(update)) => {
+                Ok(NodeChange::Update(mut update)) => {
+                    if environment.is_configuration_change {
+                        update = update.into_configuration_change();
+                    }
                     let exports = update.exports.as_ref().unwrap_or(&existing.exports);
                     self.exports.insert(node.id.clone(), exports.clone());
                     return self

@@ -30,21 +30,23 @@ impl Engine {
     }
 
     async fn apply_exports(&self, published: PublishedExports) {
+        let nodes = &mut self.state.lock().await.nodes;
+        let is_withdrawn = published.is_withdrawn();
         let PublishedExports {
             id,
             instance,
             exports,
             is_pending,
             at: published_at,
+            ..
         } = published;
-        let nodes = &mut self.state.lock().await.nodes;
         self.metrics.waited(published_at);
 
         let Some(node) = nodes.get_mut(&id) else {
             return;
         };
         let instance_id = node.work.as_ref().map(|runtime| runtime.number);
-        if instance_id != Some(instance) {
+        if instance_id != Some(instance) || is_withdrawn {
             return;
         }
 
