@@ -22,10 +22,6 @@ use crate::delivery::{bisect::progress::RequestProgress, permits::RequestPermit}
 /// redelivers those that do not.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// A backend that responds within this time gets ordered requests one at a time, which is cheaper
-/// than comparing their series.
-const FAST_RESPONSE: Duration = Duration::from_millis(10);
-
 /// The delay before the acknowledgements of records that passed others are saved.
 const SAVE_ACKS_DELAY: Duration = Duration::from_millis(100);
 
@@ -61,9 +57,6 @@ pub(super) struct RequestDispatcher<'a> {
     permits: usize,
     plain_bytes: u64,
     memory_bytes: u64,
-    /// When the last request started, and whether the response before it was fast.
-    last_start: Instant,
-    is_fast: bool,
     has_unsaved_acks: bool,
     /// The requests in flight that have shards, by their first record.
     sharded: Vec<(wal::Position, Arc<ShardTracker>)>,
@@ -93,8 +86,6 @@ impl<'a> RequestDispatcher<'a> {
             permits: 0,
             plain_bytes: 0,
             memory_bytes: 0,
-            last_start: Instant::now(),
-            is_fast: false,
             has_unsaved_acks: false,
             sharded: Vec::new(),
             slow_at: None,
@@ -204,13 +195,11 @@ impl<'a> RequestDispatcher<'a> {
 
     fn capacity(&self) -> SendCapacity {
         let sender = &self.consumer.sender;
-        let is_serial = self.is_fast && sender.payload_format.is_ordered();
         SendCapacity {
             plain_bytes: sender
                 .in_flight_bytes_max()
                 .saturating_sub(self.plain_bytes),
             memory_bytes: self.memory_bytes_max().saturating_sub(self.memory_bytes),
-            serial_until: is_serial.then(|| self.last_start + FAST_RESPONSE),
         }
     }
 
@@ -227,10 +216,9 @@ impl<'a> RequestDispatcher<'a> {
             self.sharded
                 .push((request.first_position(), shards.clone()));
         }
-        self.last_start = Instant::now();
         let outgoing = OutgoingRequest {
             number: state.streak.record_start(),
-            started: self.last_start,
+            started: Instant::now(),
             pending_items: progress.pending_items(),
             memory_bytes: consumer.sender.memory_bytes(&request),
             request,
@@ -246,14 +234,12 @@ impl<'a> RequestDispatcher<'a> {
     /// Acknowledges a request that is done, or saves its progress for the retry.
     async fn task_ended(&mut self, (mut outgoing, result): TaskResult, state: &mut RetryState) {
         let consumer = self.consumer;
-        let now = Instant::now();
         // If all its streams were held, it shows nothing about the backend.
         let was_sent = !outgoing.progress.is_deferred
             || outgoing.progress.pending_items() < outgoing.pending_items;
         if was_sent {
-            self.builder.latency = now - outgoing.started;
-            self.builder.response_time = now - self.last_start;
-            self.is_fast = self.builder.response_time < FAST_RESPONSE;
+            self.builder.latency = outgoing.started.elapsed();
+            self.builder.overlap = state.streak.next_number() - outgoing.number;
         }
         self.permits -= outgoing.progress.permits();
         self.plain_bytes -= outgoing.request.plain_bytes();

@@ -51,8 +51,6 @@ impl From<wal::Error> for ReadError {
 pub(super) struct SendCapacity {
     pub(super) plain_bytes: u64,
     pub(super) memory_bytes: u64,
-    /// Until then, the next request waits for them because the backend is fast.
-    pub(super) serial_until: Option<Instant>,
 }
 
 /// A queue's reader, and the records that were read but not completed.
@@ -71,9 +69,9 @@ pub(super) struct RequestBuilder<'a> {
     is_rereading: bool,
     /// Whether a complete request waits for an earlier one.
     is_blocked: bool,
-    /// How long the last response took, counted from the start of the newest request, and of its own.
-    pub(super) response_time: Duration,
+    /// How long the last response took, and how many requests started in that time, including its own.
     pub(super) latency: Duration,
+    pub(super) overlap: u64,
 }
 
 impl<'a> RequestBuilder<'a> {
@@ -88,8 +86,8 @@ impl<'a> RequestBuilder<'a> {
             due: Instant::now(),
             is_rereading: false,
             is_blocked: false,
-            response_time: Duration::ZERO,
             latency: Duration::ZERO,
+            overlap: 1,
         }
     }
 
@@ -165,8 +163,7 @@ impl<'a> RequestBuilder<'a> {
         capacity: Option<SendCapacity>,
     ) -> Result<(usize, u64), DispatchEnd> {
         let consumer = self.consumer;
-        let serial_until = capacity.and_then(|capacity| capacity.serial_until);
-        let index = self.read_until_ready(state, serial_until).await?;
+        let index = self.read_until_ready(state).await?;
         self.reader.persist_watermark().await;
 
         let body = self.window.body_mut(index);
@@ -200,16 +197,12 @@ impl<'a> RequestBuilder<'a> {
     }
 
     /// Reads until the window has a request that may be sent, and returns its index.
-    async fn read_until_ready(
-        &mut self,
-        state: &RetryState,
-        serial_until: Option<Instant>,
-    ) -> Result<usize, ReadError> {
+    async fn read_until_ready(&mut self, state: &RetryState) -> Result<usize, ReadError> {
         loop {
             if self.restoring.is_some() {
                 self.restore(state).boxed().await?;
             }
-            let mut scan = self.window.scan(state, false, serial_until);
+            let mut scan = self.window.scan(state, false);
             if let Some(index) = scan.next {
                 return Ok(index);
             }
@@ -232,7 +225,7 @@ impl<'a> RequestBuilder<'a> {
                     tokio::task::coop::consume_budget().await;
                     continue;
                 }
-                scan = self.window.scan(state, true, serial_until);
+                scan = self.window.scan(state, true);
                 if let Some(index) = scan.next {
                     return Ok(index);
                 }
@@ -326,7 +319,8 @@ impl<'a> RequestBuilder<'a> {
     /// record takes. Without merging, it would deliver only one record per round trip.
     fn is_limited_by_latency(&self, request: &MergedRequest) -> bool {
         request.payload_format.is_ordered()
-            && self.response_time.as_secs_f64() * RECOMPRESSION_RATE > request.plain_bytes() as f64
+            && self.latency.as_secs_f64() * RECOMPRESSION_RATE
+                > (self.overlap * request.plain_bytes()) as f64
             && (self.is_blocked || self.consumer.queue.pending_records() >= BEHIND_RECORDS)
     }
 

@@ -188,16 +188,11 @@ impl<'a> RequestWindow<'a> {
     }
 
     /// Finds the oldest request that may be sent. A batch that is not full qualifies only if the
-    /// reader `is_caught_up`. Before `serial_until`, no request passes another.
-    pub(super) fn scan(
-        &mut self,
-        state: &RetryState,
-        is_caught_up: bool,
-        serial_until: Option<Instant>,
-    ) -> WindowScan {
+    /// reader `is_caught_up`.
+    pub(super) fn scan(&mut self, state: &RetryState, is_caught_up: bool) -> WindowScan {
         loop {
             let batches = self.open_batches();
-            let scan = self.scan_once(state, is_caught_up, serial_until);
+            let scan = self.scan_once(state, is_caught_up);
             // A batch is closed when a later request turns out to wait for it.
             if scan.next.is_some() || self.open_batches() == batches {
                 return scan;
@@ -205,12 +200,7 @@ impl<'a> RequestWindow<'a> {
         }
     }
 
-    fn scan_once(
-        &mut self,
-        state: &RetryState,
-        is_caught_up: bool,
-        serial_until: Option<Instant>,
-    ) -> WindowScan {
+    fn scan_once(&mut self, state: &RetryState, is_caught_up: bool) -> WindowScan {
         let shutdown = self.consumer.ctx.services().shutdown();
         let is_draining = is_caught_up && shutdown.is_draining();
         let now = LazyCell::new(Instant::now);
@@ -239,12 +229,6 @@ impl<'a> RequestWindow<'a> {
             }
 
             if index > 0 {
-                if let Some(until) = serial_until.filter(is_future) {
-                    scan.wake_by(until);
-                    scan.is_barred = is_complete;
-                    break;
-                }
-
                 self.index_keys();
                 let request = &self.requests[index];
                 if request.blockers.is_empty() {

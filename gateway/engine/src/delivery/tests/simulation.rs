@@ -20,6 +20,7 @@ mod response;
 mod scenarios;
 mod stage;
 mod sustained_load;
+mod throughput;
 
 use std::{
     fmt::Debug,
