@@ -3,7 +3,8 @@
 //! A seed determines the pipeline, the traffic, the faults, the backends' behaviour and the jitter.
 //! The WAL's threads run in lockstep, so a seed replays the same history, and
 //! a failure prints the events that led to it. `CORTEN_SIMULATION_SEEDS` selects the seeds, as a
-//! count (`10000`) or a range (`17..18`).
+//! count (`10000`) or a range (`17..18`). `CORTEN_SIMULATION_HISTORIES` names a directory for the
+//! history of each seed, by which a refactoring can be shown to change nothing.
 
 mod backend;
 mod bad_data;
@@ -27,6 +28,7 @@ use std::{
     num::NonZeroUsize,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
     sync::Arc,
     thread,
     time::Duration,
@@ -44,7 +46,7 @@ use self::{
 };
 use super::clock;
 
-const DEFAULT_SEEDS: Range<u64> = 0..64;
+const DEFAULT_SEEDS: Range<u64> = 0..80;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -377,8 +379,14 @@ fn configured_seeds(default: Range<u64>) -> Range<u64> {
 
 #[test]
 fn acknowledged_data_is_accounted_for_under_random_faults() {
+    let histories = std::env::var_os("CORTEN_SIMULATION_HISTORIES").map(PathBuf::from);
     run_seeds(DEFAULT_SEEDS, async |seed| {
-        Simulation::new(seed).run().await
+        let mut simulation = Simulation::new(seed);
+        simulation.run().await;
+        if let Some(directory) = &histories {
+            let history = simulation.history().join("\n");
+            std::fs::write(directory.join(seed.to_string()), history).unwrap();
+        }
     });
 }
 

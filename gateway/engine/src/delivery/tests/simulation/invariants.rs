@@ -1,9 +1,17 @@
 //! The invariants that hold for each destination once its queues have drained.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use super::{comparison::LAG_MAX, gateway::SimulatedGateway, plan::Plan};
-use crate::delivery::OnFull;
+use tokio::time::Instant;
+
+use super::{
+    SECOND,
+    backend::{BackendProtocol, BackendState},
+    comparison::LAG_MAX,
+    gateway::SimulatedGateway,
+    plan::Plan,
+};
+use crate::delivery::{DeliveryVerdict, OnFull};
 
 pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize) {
     let destination = &plan.destinations[index];
@@ -55,6 +63,11 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
         stored.len()
     );
 
+    // Probes of a parked queue pass older lines on purpose.
+    if plan.pipeline.protocol == BackendProtocol::Loki && !gateway.has_parked(index) {
+        check_stream_order(&gateway.destinations[index].0.state(), &context);
+    }
+
     // The lag of a healthy destination does not depend on the others.
     if plan.is_healthy(index) {
         assert!(
@@ -69,4 +82,38 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
             );
         }
     }
+}
+
+/// The lines of each stream are stored in order, until a probe may have passed some of them.
+fn check_stream_order(backend: &BackendState, context: &str) {
+    let mut previous = HashMap::new();
+    for (id, stored_at) in &backend.stored {
+        let item = &backend.items[*id as usize];
+        if let Some((older, older_at)) =
+            previous.insert((item.tenant, item.series), (id, stored_at))
+        {
+            assert!(
+                older_at <= stored_at || may_have_probed(backend, item.tenant, *stored_at),
+                "line {id} has passed line {older} of its stream; {context}"
+            );
+        }
+    }
+}
+
+/// Whether a tenant's requests had failed in the way that precedes a probe: for two seconds, or with an
+/// error that needs an operator.
+fn may_have_probed(backend: &BackendState, tenant: usize, before: Instant) -> bool {
+    let mut failing_since = None;
+    let mut requests = backend.requests.iter().filter(|(time, ids, _)| {
+        *time <= before && backend.items[ids[0] as usize].tenant == tenant
+    });
+    requests.any(|(time, _, verdict)| {
+        let is_long = failing_since.is_some_and(|since| *time - since >= 2 * SECOND);
+        failing_since =
+            (*verdict != DeliveryVerdict::Delivered).then(|| failing_since.unwrap_or(*time));
+        is_long
+            || verdict
+                .retry_cause()
+                .is_some_and(|cause| cause.needs_operator())
+    })
 }

@@ -67,8 +67,14 @@ fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
 
 impl Plan {
     pub(super) fn new(seed: u64, random: &mut StdRng) -> Self {
+        let has_shards = seed % 4 == 1;
+        let protocol = one_of(random, &BackendProtocol::ALL);
         let pipeline = Pipeline {
-            protocol: one_of(random, &BackendProtocol::ALL),
+            protocol: if has_shards {
+                BackendProtocol::Loki
+            } else {
+                protocol
+            },
             is_scraped: random.random_bool(0.25),
             stage: random.random_bool(0.35).then(|| Holding {
                 interval: Duration::from_millis(one_of(random, &[300, 3000, 30_000])),
@@ -82,9 +88,14 @@ impl Plan {
         let has_kills = random.random_bool(0.3);
         let has_poison = random.random_bool(0.25);
         let has_series = pipeline.protocol.has_series();
-        let destinations = (0..random.random_range(1..=3))
+        let mut destinations: Vec<_> = (0..random.random_range(1..=3))
             .map(|_| DestinationPlan::new(random, pipeline.protocol))
             .collect();
+        if has_shards {
+            for destination in &mut destinations {
+                destination.add_shards(random);
+            }
+        }
 
         Self {
             pipeline,
@@ -186,6 +197,28 @@ impl DestinationPlan {
             fault,
             behaviour,
             settings,
+        }
+    }
+
+    /// Configures the queue as `loki.write` does with `min_shards`. A batch holds a few lines, so that
+    /// most backlogs are divided by stream.
+    fn add_shards(&mut self, random: &mut StdRng) {
+        let batch_size = one_of(random, &[130, 250]);
+        let queue = self.settings.queue.as_mut().unwrap();
+        queue.consumers = random.random_range(2..=8);
+        queue.merge_bytes_max = batch_size;
+        queue.request_bytes_max = Some(batch_size);
+        queue.merging = Some(MergeSettings {
+            items: u64::MAX,
+            items_max: 0,
+            wait_milliseconds: one_of(random, &[0, 1000]),
+        });
+        self.behaviour.latency = Duration::from_millis(random.random_range(25..200));
+        // Streams lag only if some requests fail and others succeed.
+        if random.random_bool(0.5) {
+            let failure = one_of(random, &[FailureMode::ShardDown, FailureMode::Flaky(503)]);
+            self.fault = FaultKind::Outages(failure);
+            self.behaviour.lost_responses = 0.0;
         }
     }
 
