@@ -19,6 +19,7 @@ mod destination;
 mod endpoints;
 mod ha_labels;
 mod handoff;
+mod log_times;
 mod loop_guard;
 mod operations;
 mod order;
@@ -41,7 +42,6 @@ mod verdict;
 pub(crate) use batch_record::record_of_frame;
 pub use batch_record::{batch_of, body_of, record_of};
 pub use bisect::error_parser::{RejectionRules, split_by_reason};
-pub(crate) use consumer::log_times::oldest_line;
 pub use dead_letter::{
     DeadLetter,
     scan::DeadLetterScan,
@@ -54,6 +54,7 @@ pub use handoff::{
     APPLIED_RULES, HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget,
     InboxError, OfferResponse, RELABELLED, hand_off_to_peers,
 };
+pub(crate) use log_times::oldest_line;
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };

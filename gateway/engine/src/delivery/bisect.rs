@@ -4,5 +4,3 @@ pub(super) mod budget;
 pub(super) mod error_parser;
 pub(super) mod item_order;
 mod loki_line;
-pub(super) mod progress;
-pub(super) mod sub_request;

@@ -4,39 +4,16 @@
 //! succeeds, the whole queue backs off and keeps only each request's positions and progress. It then
 //! reads them from the WAL again and retries, first one request and then more. An outage therefore
 //! costs no memory, and a recovering backend is not flooded. If the failures continue,
-//! [probes](probe) check whether the data is the cause.
+//! [probes](failure::probe) check whether the data is the cause.
 //!
 //! Data that keeps failing is [parked](super::parking). Requests with rejected items are
 //! [halved](super::bisect). `docs/contributing/delivery.md` has the rules.
 
-mod burst;
-pub(super) mod concurrency;
-mod dead_letters;
-mod decision;
+pub(super) mod attempt;
 mod dispatcher;
-mod halving;
-pub(super) mod health;
-mod isolation;
-mod itemized;
-pub(super) mod link;
-pub(super) mod log_times;
-pub(super) mod merged_request;
-mod order;
-mod park;
-mod probe;
-mod rejection;
-mod request_builder;
-pub(super) mod request_failure;
-pub(super) mod request_limits;
-pub(super) mod request_sender;
-mod response;
-pub(super) mod retry;
-pub(super) mod shards;
-mod sizing;
-mod streak;
-mod task;
-mod time_order;
-mod window;
+pub(super) mod failure;
+pub(super) mod pacing;
+pub(super) mod window;
 
 use std::{
     sync::Arc,
@@ -48,11 +25,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::{
+    attempt::request_sender::RequestSender,
     dispatcher::{DispatchEnd, RequestDispatcher},
-    probe::{BackendProber, ProbeTiming},
-    request_builder::ReadError,
-    request_sender::RequestSender,
-    retry::{FailureScope, RetryState, RetryableFailure},
+    failure::{
+        probe::{BackendProber, ProbeTiming},
+        retry::{FailureScope, RetryState, RetryableFailure},
+    },
+    window::request_builder::ReadError,
 };
 use super::{
     blocked_queues::BlockedQueues,

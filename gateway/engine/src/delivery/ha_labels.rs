@@ -174,7 +174,7 @@ mod tests {
     use crate::{
         batch::{BatchContext, Codec, OtlpFrame},
         delivery::{
-            consumer::merged_request::{MergeCandidate, MergeFit, MergedRequest},
+            consumer::window::merged_request::{MergeCandidate, MergeFit, MergedRequest},
             record,
         },
     };

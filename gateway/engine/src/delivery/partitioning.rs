@@ -9,8 +9,7 @@ use protos::{Fields, LogRecord, Resource, Span, SplitGranularity, loki, promethe
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
-    PayloadFamily, RecordError, consumer::log_times::record_timestamp,
-    payload_format::PayloadFormat, record,
+    PayloadFamily, RecordError, log_times::record_timestamp, payload_format::PayloadFormat, record,
 };
 use crate::batch::{BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, otlp_series};
 

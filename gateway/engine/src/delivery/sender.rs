@@ -27,8 +27,13 @@ use super::{
     blocked_queues::BlockedQueues,
     capacity::CapacityMeter,
     consumer::{
-        QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
-        merged_request, request_limits::RequestLimits, request_sender::RequestSender,
+        QueueConsumer,
+        attempt::request_sender::RequestSender,
+        failure::health::BackendHealth,
+        pacing::{
+            concurrency::AdaptiveConcurrency, link::LinkWindow, request_limits::RequestLimits,
+        },
+        window::merged_request,
     },
     endpoints::QueueName,
     loop_guard::LoopGuard,

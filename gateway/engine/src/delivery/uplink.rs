@@ -19,7 +19,9 @@ use tokio::{
 };
 
 use self::scheduler::{LinkScheduler, LinkTurn};
-use super::{DeliveryVerdict, ExportRequest, RetryCause, consumer::merged_request::interrupted};
+use super::{
+    DeliveryVerdict, ExportRequest, RetryCause, consumer::window::merged_request::interrupted,
+};
 use crate::{
     batch::{Codec, OtlpFrame, Signal, Tenant, columns, offload},
     net::{

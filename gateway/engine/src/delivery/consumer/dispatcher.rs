@@ -9,14 +9,21 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     POLL_INTERVAL, QueueConsumer,
-    merged_request::MergedRequest,
-    request_builder::{ReadError, RequestBuilder, SendCapacity},
-    request_failure::{FailureAction, RequestFailures},
-    retry::{RetryState, RetryableFailure},
-    shards::ShardTracker,
-    task::{OutgoingRequest, TaskResult},
+    attempt::{
+        progress::RequestProgress,
+        task::{OutgoingRequest, TaskResult},
+    },
+    failure::{
+        request_failure::{FailureAction, RequestFailures},
+        retry::{RetryState, RetryableFailure},
+    },
+    window::{
+        merged_request::MergedRequest,
+        request_builder::{ReadError, RequestBuilder, SendCapacity},
+        shards::ShardTracker,
+    },
 };
-use crate::delivery::{bisect::progress::RequestProgress, permits::RequestPermit};
+use crate::delivery::permits::RequestPermit;
 
 /// How long requests in flight may take to finish when the consumer stops. The next consumer
 /// redelivers those that do not.

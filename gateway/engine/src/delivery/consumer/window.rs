@@ -6,8 +6,13 @@
 mod blockers;
 mod lagging;
 pub(super) mod limits;
+pub(crate) mod merged_request;
 mod merging;
+pub(super) mod order;
 mod rebuild;
+pub(super) mod request_builder;
+pub(super) mod shards;
+mod time_order;
 
 use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
 
@@ -15,8 +20,9 @@ use hashbrown::HashMap;
 use tokio::time::Instant;
 
 pub(super) use self::merging::OpenBatch;
-use super::{QueueConsumer, merged_request::MergedRequest, order::OrderKeys, retry::RetryState};
-use crate::delivery::{PayloadFormat, bisect::progress::RequestProgress, order::RecordOrder};
+use self::{merged_request::MergedRequest, order::OrderKeys};
+use super::{QueueConsumer, attempt::progress::RequestProgress, failure::retry::RetryState};
+use crate::delivery::{PayloadFormat, order::RecordOrder};
 
 pub(super) struct RequestWindow<'a> {
     consumer: &'a QueueConsumer,

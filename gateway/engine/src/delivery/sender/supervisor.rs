@@ -27,7 +27,7 @@ use crate::{
     batch::{QueueKey, QueueLocation},
     delivery::{
         QueueSettings,
-        consumer::{QueueConsumer, concurrency::AdaptiveConcurrency},
+        consumer::{QueueConsumer, pacing::concurrency::AdaptiveConcurrency},
         pair::{QueuePair, QueueSlot},
         parking::FIRST_PARKED,
         permits::DestinationPermits,

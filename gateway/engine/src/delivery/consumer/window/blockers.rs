@@ -2,11 +2,8 @@
 
 use protos::Signal;
 
-use super::{RequestWindow, WindowRequest, find_request};
-use crate::delivery::{
-    PayloadFormat,
-    consumer::{QueueConsumer, order::OrderKeys},
-};
+use super::{RequestWindow, WindowRequest, find_request, order::OrderKeys};
+use crate::delivery::{PayloadFormat, consumer::QueueConsumer};
 
 impl RequestWindow<'_> {
     /// Brings the blockers of all requests up to date.

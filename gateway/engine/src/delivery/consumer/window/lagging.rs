@@ -5,11 +5,10 @@ use std::{collections::HashSet, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{RequestWindow, WindowScan};
+use super::{RequestWindow, WindowScan, merged_request::MergedRequest};
 use crate::delivery::{
     PayloadFormat,
-    bisect::progress::RequestProgress,
-    consumer::{merged_request::MergedRequest, retry::RetryState},
+    consumer::{attempt::progress::RequestProgress, failure::retry::RetryState},
 };
 
 /// The shortest interval at which batches that are not full pass lagging streams.

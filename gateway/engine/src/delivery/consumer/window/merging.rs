@@ -2,15 +2,15 @@
 
 use tokio::time::Instant;
 
-use super::{RequestWindow, WindowBody, WindowRequest, limits::record_size};
+use super::{
+    RequestWindow, WindowBody, WindowRequest,
+    limits::record_size,
+    merged_request::{MergeCandidate, MergeFit},
+    order::OrderKeys,
+};
 use crate::{
     batch::Codec,
-    delivery::consumer::{
-        QueueConsumer,
-        merged_request::{MergeCandidate, MergeFit},
-        order::OrderKeys,
-        retry::RetryState,
-    },
+    delivery::consumer::{QueueConsumer, failure::retry::RetryState},
 };
 
 /// How a request accepts more records.

@@ -1,0 +1,13 @@
+//! One attempt of a request: sending it, and applying the response to its progress.
+
+mod dead_letters;
+mod decision;
+mod halving;
+mod isolation;
+mod itemized;
+pub(super) mod progress;
+mod rejection;
+pub(crate) mod request_sender;
+mod response;
+pub(super) mod sub_request;
+pub(super) mod task;

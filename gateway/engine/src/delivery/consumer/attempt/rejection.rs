@@ -1,0 +1,187 @@
+//! Makes dead letters of rejected items, and saves the valid items of their request.
+
+use protos::Signal;
+
+use super::{
+    halving::SecondHalf,
+    progress::RequestProgress,
+    request_sender::RequestSender,
+    sub_request::{SendState, SubRequest},
+};
+use crate::delivery::{
+    PayloadFormat, Rejection,
+    bisect::error_parser::{RejectionRules, count_named_lines, split_by_reason},
+    classify::rejections::{RejectionCause, ValidItemsOutcome},
+    consumer::window::merged_request::MergedRequest,
+    dead_letter::sanitize_message,
+};
+
+/// The dead letter reason of items that the backend rejected as duplicates or out of order after an
+/// earlier attempt may have stored them.
+const REPLAYED: &str = "replayed";
+
+impl RequestSender {
+    /// Keeps a sub-request whose valid items are, or may be, stored as a dead letter.
+    pub(super) fn keep_partly_stored(
+        &self,
+        rejection: &Rejection,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        sub: SubRequest,
+    ) {
+        if self.payload_format.signal() == Signal::Logs
+            && let Some(lines) = count_named_lines(&rejection.full_message, sub.items())
+            && self.finds_named_streams(rejection, request)
+        {
+            let mut named = progress.clone();
+            let mut stored = sub.clone();
+            // A rejected line that is not found must not count as delivered.
+            if self.remove_named(rejection, request, &mut named, &mut stored)
+                && sub.items() - stored.items() >= lines
+            {
+                *progress = named;
+                return;
+            }
+        }
+
+        let reason = self.dead_letter_reason(rejection, request, &sub);
+        let message = rejection.message.clone();
+        let items = sub.items();
+        // In a replay, the backend also rejects the items that it stored the first time.
+        let stored_before = request.stored_before(&progress.items(&sub.range));
+        let is_all_rejected = items == 1 || rejection.rejected == Some(items);
+        if is_all_rejected && stored_before == 0 {
+            return progress.lose(sub.range, reason, Some(message));
+        }
+        let rejected = rejection.rejected.unwrap_or(items);
+        let rejected = rejected.min(items.saturating_sub(stored_before)).max(1);
+        progress.reject_some(&sub, rejected, reason, message);
+    }
+
+    fn finds_named_streams(&self, rejection: &Rejection, request: &MergedRequest) -> bool {
+        let rules = RejectionRules::read(self.payload_format, &rejection.full_message);
+        if self.payload_format == PayloadFormat::Loki || rules.is_empty() {
+            return true;
+        }
+        let bodies: Result<Vec<_>, _> = request.spans().map(|(record, _)| record.plain()).collect();
+        bodies.is_ok_and(|bodies| rules.finds_every_stream(&bodies))
+    }
+
+    /// Makes the rest of a sub-request pending without the items that the error names, or else in two
+    /// halves. One that cannot be halved becomes a dead letter.
+    pub(super) fn halve_rejected(
+        &self,
+        rejection: &Rejection,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        mut sub: SubRequest,
+    ) {
+        if rejection.cause == RejectionCause::EmptyMetric && !sub.omits_empty_metrics {
+            sub.omits_empty_metrics = true;
+            request.ensure_order(progress);
+            return progress.put_back(sub);
+        }
+
+        let before = sub.items();
+        self.remove_named(rejection, request, progress, &mut sub);
+        if sub.items() < before {
+            if sub.items() > 0 {
+                progress.put_back(sub);
+            }
+            return;
+        }
+
+        let order = request.ensure_order(progress);
+        let items = order.items(&sub.range);
+        let by_time = || SecondHalf::by_time(request, items);
+        let by_origin = || SecondHalf::by_key(items, |item| order.origin_of(item));
+        let within_record = || match rejection.cause {
+            RejectionCause::Expired | RejectionCause::Premature => by_time(),
+            RejectionCause::Stale => by_time().or_else(by_origin),
+            RejectionCause::Origin | RejectionCause::EmptyMetric => by_origin(),
+            RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
+            RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
+        };
+        // A record has only a few metric types, so separating them needs no budget.
+        let has_budget =
+            || rejection.cause == RejectionCause::MetricType || self.halving_budget.try_spend();
+        let half = SecondHalf::by_record(request, items)
+            .or_else(|| within_record().filter(|_| has_budget()));
+        if let Some(half) = half {
+            return half.split(progress, sub);
+        }
+
+        if rejection.valid_items == ValidItemsOutcome::Unknown
+            && let Some(item) = items.first()
+        {
+            self.health
+                .record_rejected(request.record_of(*item), sub.items());
+        }
+        let reason = self.dead_letter_reason(rejection, request, &sub);
+        progress.lose(sub.range, reason, Some(rejection.message.clone()));
+    }
+
+    /// Makes dead letters of the items that an error names, and removes them from the sub-request.
+    /// Returns whether each of the error's reasons applies to some item.
+    fn remove_named(
+        &self,
+        rejection: &Rejection,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        sub: &mut SubRequest,
+    ) -> bool {
+        let errors = split_by_reason(self.payload_format.signal(), &rejection.full_message);
+        let is_single = errors.len() == 1;
+        let mut is_explained = true;
+
+        for (reason, text) in errors {
+            let named = request.named(&text);
+            if !named.is_empty() {
+                request.ensure_order(progress);
+            }
+            let Some(part) = progress.split_off(sub, |item, _| named.contains(&item)) else {
+                is_explained = false;
+                continue;
+            };
+            let message = if is_single {
+                rejection.message.clone()
+            } else {
+                sanitize_message(&text)
+            };
+            progress.lose(
+                part.range,
+                reason.unwrap_or(rejection.reason),
+                Some(message),
+            );
+        }
+        is_explained
+    }
+
+    /// A retry that is rejected for its timestamps is a duplicate, unless it has waited long enough
+    /// for another writer to overtake it.
+    fn dead_letter_reason(
+        &self,
+        rejection: &Rejection,
+        request: &MergedRequest,
+        sub: &SubRequest,
+    ) -> &'static str {
+        let is_duplicate = rejection.cause.is_timestamp()
+            && sub.state == SendState::MaybeStored
+            && !self.may_be_overtaken(request.first_position());
+        if is_duplicate {
+            REPLAYED
+        } else {
+            rejection.reason
+        }
+    }
+
+    fn may_be_overtaken(&self, record: wal::Position) -> bool {
+        let location = self.slot.location;
+        // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
+        let was_left = record < self.slot.pair.end_at_open && !self.wal.predates_crash(record);
+        was_left
+            || location.is_inherited()
+            || location.is_bypassed()
+            || self.health.waited_through_outage(record)
+    }
+}
