@@ -14,8 +14,8 @@ use super::{
         task::{OutgoingRequest, TaskResult},
     },
     failure::{
-        request_failure::{FailureAction, RequestFailures},
-        retry::{RetryState, RetryableFailure},
+        policy::RequestFailures, request_failure::FailureAction, retry::RetryState,
+        retryable::RetryableFailure,
     },
     window::{
         merged_request::MergedRequest,
@@ -129,7 +129,7 @@ impl<'a> RequestDispatcher<'a> {
             let wake_at = if consumer.must_wait() {
                 Some(Instant::now() + POLL_INTERVAL)
             } else {
-                state.streak.paused_until()
+                state.policy.paused_until(Instant::now())
             };
             let may_start = is_sending && wake_at.is_none() && self.has_room();
             let capacity = (may_start && !is_idle).then(|| self.capacity());
@@ -145,7 +145,7 @@ impl<'a> RequestDispatcher<'a> {
                 Some(result) = self.in_flight.next() => {
                     self.task_ended(result, state).await;
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
-                    if self.end.is_none() && state.streak.since().is_none() && is_due {
+                    if self.end.is_none() && state.policy.failing_since().is_none() && is_due {
                         backlog_checked = Some(Instant::now());
                         consumer.slot.redirect_fresh_data(&consumer.ctx).await;
                     }
@@ -223,9 +223,10 @@ impl<'a> RequestDispatcher<'a> {
             self.sharded
                 .push((request.first_position(), shards.clone()));
         }
+        let started = Instant::now();
         let outgoing = OutgoingRequest {
-            number: state.streak.record_start(),
-            started: Instant::now(),
+            number: state.policy.request_started(started),
+            started,
             pending_items: progress.pending_items(),
             memory_bytes: consumer.sender.memory_bytes(&request),
             request,
@@ -246,7 +247,7 @@ impl<'a> RequestDispatcher<'a> {
             || outgoing.progress.pending_items() < outgoing.pending_items;
         if was_sent {
             self.builder.latency = outgoing.started.elapsed();
-            self.builder.overlap = state.streak.next_number() - outgoing.number;
+            self.builder.overlap = state.policy.started() - outgoing.number;
         }
         self.permits -= outgoing.progress.permits();
         self.plain_bytes -= outgoing.request.plain_bytes();
@@ -266,8 +267,8 @@ impl<'a> RequestDispatcher<'a> {
             self.end.get_or_insert(DispatchEnd::Outdated);
         }
         if let Err(failure) = result {
-            let is_alone = self.in_flight.is_empty();
-            let action = consumer.handle_request_failure(state, &mut outgoing, &failure, is_alone);
+            let in_flight = self.in_flight.len();
+            let action = consumer.handle_request_failure(state, &mut outgoing, &failure, in_flight);
             let FailureAction::Drop(reason) = action else {
                 if action == FailureAction::BackOffQueue
                     || matches!(self.end, Some(DispatchEnd::Failed(_)))
@@ -288,6 +289,7 @@ impl<'a> RequestDispatcher<'a> {
             if outgoing.progress.is_deferred {
                 outgoing.progress.records = outgoing.request.record_positions();
                 outgoing.progress.failures = RequestFailures::default();
+                outgoing.progress.is_above_burst = false;
                 self.builder.window.delay_next_pass(self.builder.latency);
                 return self.save_for_retry(outgoing, state);
             }

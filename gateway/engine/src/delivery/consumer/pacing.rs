@@ -1,6 +1,6 @@
 //! How much a consumer sends: the number of requests in flight, and their size.
 
-mod burst;
+pub(super) mod burst;
 pub(crate) mod concurrency;
 pub(crate) mod link;
 pub(crate) mod request_limits;

@@ -41,11 +41,12 @@ pub(super) struct ParkedPatience {
     waited_end: wal::Position,
     /// The cause of the latest failure.
     cause: Option<RetryCause>,
-    streak: Option<FailureStreak>,
+    streak: Option<PatienceStreak>,
 }
 
+/// The failures that count towards the current patience.
 #[derive(Debug)]
-struct FailureStreak {
+struct PatienceStreak {
     first: Instant,
     last: Instant,
     failures: u32,
@@ -111,7 +112,7 @@ impl ParkedPatience {
     fn extend_streak(&mut self, patience: Duration, queue_end: wal::Position) {
         let now = Instant::now();
         self.streak.take_if(|streak| now - streak.last > patience);
-        let streak = self.streak.get_or_insert(FailureStreak {
+        let streak = self.streak.get_or_insert(PatienceStreak {
             first: now,
             last: now,
             failures: 0,

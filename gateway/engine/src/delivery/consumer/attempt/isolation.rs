@@ -12,7 +12,7 @@ use super::{
 };
 use crate::delivery::{
     RetryCause,
-    consumer::{failure::retry::RetryableFailure, window::merged_request::MergedRequest},
+    consumer::{failure::retryable::RetryableFailure, window::merged_request::MergedRequest},
     parking::LIMITED_PARKED,
 };
 

@@ -24,7 +24,7 @@ use crate::{
         PayloadFormat,
         bisect::item_order::ItemOrder,
         consumer::{
-            failure::{request_failure::RequestFailures, retry::RetryableFailure},
+            failure::{policy::RequestFailures, retryable::RetryableFailure},
             window::shards::ShardTracker,
         },
     },
@@ -37,6 +37,8 @@ pub(crate) struct RequestProgress {
     /// The request's records, ascending. Empty until it is saved for a retry.
     pub(crate) records: Arc<[wal::Position]>,
     pub(crate) failures: RequestFailures,
+    /// Whether its last attempt showed that it exceeds the burst of a rate limit.
+    pub(crate) is_above_burst: bool,
     /// Set while the current attempt has several permits.
     pub(crate) shards: Option<Arc<ShardTracker>>,
     /// The streams that the current attempt omits, because earlier requests have lines of them.

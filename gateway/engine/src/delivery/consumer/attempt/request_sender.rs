@@ -17,7 +17,7 @@ use crate::{
         DeliveryVerdict, Destination, ExportRequest, Uplink,
         bisect::budget::HalvingBudget,
         consumer::{
-            failure::{health::BackendHealth, retry::RetryableFailure},
+            failure::{health::BackendHealth, retryable::RetryableFailure},
             pacing::{
                 concurrency::AdaptiveConcurrency, link::LinkWindow, request_limits::RequestLimits,
             },

@@ -14,7 +14,7 @@ use crate::delivery::{
     DeliveryVerdict, Rejection, RetryCause, Uplink,
     classify::rejections::ValidItemsOutcome,
     consumer::{
-        failure::retry::{FailureScope, RetryableFailure},
+        failure::retryable::{FailureScope, RetryableFailure},
         pacing::link,
         window::merged_request::MergedRequest,
     },
@@ -226,10 +226,7 @@ impl RequestSender {
         sub: &SubRequest,
     ) -> bool {
         let is_parked = self.slot.location.is_parked();
-        let is_first_delay = failure.requested_delay().is_some()
-            && failure.cause.patience().is_none()
-            && sub.retries == 0
-            && !sub.is_half;
+        let is_first_delay = failure.binding_delay().is_some() && sub.retries == 0 && !sub.is_half;
         match failure.cause {
             cause if self.parks_without_probe(cause) => true,
             // It leaves the queue when its patience runs out.

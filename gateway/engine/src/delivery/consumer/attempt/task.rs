@@ -10,7 +10,7 @@ use super::progress::{REQUEUED, RequestProgress};
 use crate::delivery::{
     consumer::{
         QueueConsumer,
-        failure::retry::RetryableFailure,
+        failure::retryable::RetryableFailure,
         window::{
             merged_request::{MergedRequest, interrupted},
             shards::{split_by_stream, take_held_lines},

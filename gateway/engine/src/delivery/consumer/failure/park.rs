@@ -5,7 +5,7 @@ use std::{
     ops::Range,
 };
 
-use super::retry::RetryableFailure;
+use super::retryable::RetryableFailure;
 use crate::{
     batch::{CodecError, QueueLocation},
     delivery::{

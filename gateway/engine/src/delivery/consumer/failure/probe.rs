@@ -12,7 +12,11 @@ use std::{
 use tokio::time::Instant;
 
 use self::candidates::{FRONT_RECORDS, ProbeCandidate, ProbeCandidates, ProbeKind};
-use super::retry::{FailureScope, RetryState, RetryableFailure};
+use super::{
+    policy::is_suspicious,
+    retry::RetryState,
+    retryable::{FailureScope, RetryableFailure},
+};
 use crate::{
     batch::offload,
     delivery::{
@@ -25,9 +29,6 @@ use crate::{
         parking::patience,
     },
 };
-
-/// Probing starts after two failures and this much time, so a brief outage causes none.
-const FAILING_MIN: Duration = Duration::from_secs(2);
 
 /// Rounds are a quarter of the outage apart, within these limits, and at most one per backoff.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ pub(crate) struct BackendProber {
 
 /// When a round of probes is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeTiming {
+pub(super) enum ProbeTiming {
     /// Directly after a failure, when an outage is unlikely to have ended since.
     AfterFailure,
     /// After the backoff, during which an outage usually ends.
@@ -77,36 +78,26 @@ struct QueuePeeker {
     records: VecDeque<(wal::Position, wal::Record)>,
 }
 
-/// Whether this many consecutive failures in this time may be caused by the data.
-pub(super) fn is_suspicious(
-    failure: &RetryableFailure,
-    (failures, failing_for): (u32, Duration),
-) -> bool {
-    failure.scope != FailureScope::Backend
-        && failures > 1
-        && (failure.cause.needs_operator() || failing_for >= FAILING_MIN)
-}
-
 impl BackendProber {
     /// Whether requests have failed for long enough to suspect their data.
-    pub(crate) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
+    pub(super) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
         state.saved_requests() > 0 && is_suspicious(failure, state.failing())
     }
 
-    pub(crate) fn is_due(&self, state: &RetryState) -> bool {
+    pub(super) fn is_due(&self, state: &RetryState) -> bool {
         let interval = (state.failing().1 / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
         self.last_round
             .is_none_or(|last| last.elapsed() >= interval)
     }
 
-    pub(crate) fn make_due(&mut self) {
+    pub(super) fn make_due(&mut self) {
         self.last_round = None;
     }
 
     /// The timing of the next round. It alternates, because a probe that follows a request which
     /// crashes the backend fails too. A plain sender would not wait for the delay that comes with an
     /// error that it does not retry.
-    pub(crate) fn timing(&self, failure: &RetryableFailure) -> ProbeTiming {
+    pub(super) fn timing(&self, failure: &RetryableFailure) -> ProbeTiming {
         let may_crash = failure.cause.patience().is_none();
         if may_crash && (failure.requested_delay().is_some() || !self.rounds.is_multiple_of(2)) {
             ProbeTiming::BeforeRetry
@@ -117,7 +108,7 @@ impl BackendProber {
 
     /// Whether the next round may overtake older samples. That loses them if an outage ends just then,
     /// so it happens rarely, and only after a plain sender would have dropped them.
-    pub(crate) fn may_overtake(&mut self, failure: &RetryableFailure, state: &RetryState) -> bool {
+    pub(super) fn may_overtake(&mut self, failure: &RetryableFailure, state: &RetryState) -> bool {
         let failing = state.failing();
         let is_used_up = |patience| patience::is_used_up(patience, failing);
         failure.scope == FailureScope::Items
@@ -170,7 +161,7 @@ impl QueuePeeker {
 
 impl QueueConsumer {
     /// Sends a round of probes, and returns whether the backend accepted one.
-    pub(crate) async fn probe(
+    pub(super) async fn probe(
         &self,
         prober: &mut BackendProber,
         state: &mut RetryState,

@@ -226,12 +226,8 @@ impl AdaptiveConcurrency {
         self.update_gauge(&mut state);
     }
 
-    /// Records a backoff. Only the first of an outage indicates overload (`is_load`) and lowers the
-    /// limit.
-    pub(crate) fn failed(&self, is_load: bool) {
-        if is_load {
-            self.overloaded();
-        }
+    /// Records a backoff of the whole queue, after which the window starts again at one request.
+    pub(crate) fn backed_off(&self) {
         let mut state = self.state.lock();
         state.ramp = Some(RampUp {
             window: FLOOR,
@@ -357,8 +353,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ramps_up_slowly_after_a_long_outage() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
-        limit.failed(true);
-        limit.failed(false);
+        limit.overloaded();
+        limit.backed_off();
         assert_eq!(limit.window(), 1);
         let start = Instant::now();
         limit.succeeded(Some(Duration::from_secs(3600)));
@@ -379,7 +375,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ramps_up_at_once_after_a_brief_failure() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
-        limit.failed(true);
+        limit.overloaded();
+        limit.backed_off();
         for _ in 0..3 {
             limit.succeeded(Some(Duration::from_millis(10)));
             tokio::time::sleep(Duration::from_millis(1)).await;

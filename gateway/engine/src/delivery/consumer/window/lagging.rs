@@ -79,7 +79,7 @@ impl RequestWindow<'_> {
         };
         let may_pass = self.consumer.may_defer_streams()
             && (!request.is_lagging || request.has_failed)
-            && state.streak.failures() < 2
+            && !state.policy.is_testing_backend()
             && request.blockers.iter().all(is_lagging)
             && !self
                 .requests

@@ -173,7 +173,7 @@ impl RequestWindow<'_> {
             }
             let fits = fit == MergeFit::Fits
                 && state.initial_state(request.first) == state.initial_state(entry.position)
-                && (!state.has_small_burst()
+                && (!state.small_burst.is_assumed()
                     || body.is_within_timeout(&candidate.record, settings.merging))
                 && order
                     .as_ref()

@@ -2,7 +2,7 @@
 
 use super::RequestProgress;
 use crate::delivery::consumer::{
-    attempt::sub_request::SubRequest, failure::retry::RetryableFailure,
+    attempt::sub_request::SubRequest, failure::retryable::RetryableFailure,
 };
 
 /// The outcome of items that another queue of their destination has accepted. The WAL subtracts them
