@@ -1,4 +1,4 @@
-//! Ordered delivery to a backend that is far away.
+//! Delivery of small compressed records to a backend that is far away.
 
 use protos::otlp::{
     ExportMetricsServiceRequest,
@@ -111,4 +111,72 @@ fn backlog_of_compressed_samples_is_merged_in_order() {
         assert_eq!(requests.concat(), times);
         assert!(requests.len() <= 5, "{} requests", requests.len());
     });
+}
+
+/// Records the size of each request.
+struct SizeRecorder {
+    latency: Duration,
+    requests: Mutex<Vec<(u64, u64)>>,
+}
+
+impl Destination for SizeRecorder {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
+        Box::pin(async move {
+            tokio::time::sleep(self.latency).await;
+            let size = (request.items, request.frame.plain_length);
+            self.requests.lock().push(size);
+            DeliveryVerdict::Delivered
+        })
+    }
+}
+
+#[test]
+fn unordered_backlog_is_merged_only_if_latency_limits_it() {
+    const RECORDS: u64 = 400;
+    const BYTES_MAX: u64 = 20_000;
+    for (milliseconds, expected) in [(0, RECORDS..=RECORDS), (100, 10..=40)] {
+        clock::run(async {
+            let backend = Arc::new(SizeRecorder {
+                latency: Duration::from_millis(milliseconds),
+                requests: Mutex::default(),
+            });
+            let mut settings = settings();
+            settings.codec = Codec::Gzip;
+            settings.queue = Some(QueueSettings {
+                merge_bytes_max: BYTES_MAX,
+                ..QueueSettings::default()
+            });
+            let mut rig = DeliveryFixture::new(&Arc::default(), settings.clone());
+            rig.sender = Arc::new(QueueSender::new(rig.ctx.clone(), settings, backend.clone()));
+
+            let wal = rig.services.wal().clone();
+            let name = "otelcol.exporter.otlp.x/logs/";
+            let queue = wal.queue(name, wal::QueueLimits::default()).unwrap();
+            let plain = logs(1..=20);
+            let frame = OtlpFrame {
+                codec: Codec::Gzip,
+                bytes: Codec::Gzip.compress(&plain),
+                plain_length: plain.len() as u64,
+            };
+            let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
+            let appends = (0..RECORDS).map(|_| wal::Append {
+                queues: (&queue).into(),
+                record: record::encode(&frame, 20, &metadata, &context),
+            });
+            wal.commit(appends.collect::<Vec<_>>()).await.unwrap();
+
+            clock::wait_for(&wal);
+            rig.run();
+            while queue.pending_records() > 0 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            rig.end().await;
+
+            let requests = backend.requests.lock();
+            assert!(expected.contains(&(requests.len() as u64)), "{requests:?}");
+            assert!(requests.iter().all(|(_, bytes)| *bytes <= BYTES_MAX));
+            let items: u64 = requests.iter().map(|(items, _)| items).sum();
+            assert_eq!(items, 20 * RECORDS);
+        });
+    }
 }

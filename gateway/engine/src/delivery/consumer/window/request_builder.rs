@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The number of pending records from which an ordered queue counts as behind.
+/// The number of pending records from which a queue counts as behind.
 const BEHIND_RECORDS: u64 = 32;
 
 /// A pessimistic rate of decompressing, merging and compressing, in bytes per second.
@@ -316,13 +316,20 @@ impl<'a> RequestBuilder<'a> {
         Ok(())
     }
 
-    /// Whether an ordered queue is behind, and waits longer for a response than recompressing a
-    /// record takes. Without merging, it would deliver only one record per round trip.
+    /// Whether the queue is behind, and gets a response less often than it could recompress a record.
+    /// Without merging, each request would then deliver only one record per round trip.
     fn is_limited_by_latency(&self, request: &MergedRequest) -> bool {
-        request.payload_format.is_ordered()
-            && self.latency.as_secs_f64() * RECOMPRESSION_RATE
-                > (self.overlap * request.plain_bytes()) as f64
-            && (self.is_blocked || self.consumer.queue.pending_records() >= BEHIND_RECORDS)
+        // Ordered requests overlap only if they share no series or stream.
+        let concurrent = if request.payload_format.is_ordered() {
+            self.overlap
+        } else {
+            self.consumer.concurrency() as u64
+        };
+        let is_behind =
+            || self.consumer.queue.pending_records() >= BEHIND_RECORDS.max(2 * concurrent);
+        self.latency.as_secs_f64() * RECOMPRESSION_RATE
+            > (concurrent * request.plain_bytes()) as f64
+            && (self.is_blocked || is_behind())
     }
 
     /// Reads the rest of a failed request, and adds it to the window. Consecutive records come from
