@@ -36,10 +36,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, ReceiverExports, labels};
 
-/// Maximum requests in flight per tenant and endpoint at normal latency. Each carries one profile,
-/// so the usual 10 would allow only 500 profiles per second at 20 ms.
-const REQUESTS_MAX: usize = 32;
-
 /// Arguments of `pyroscope.write`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -87,10 +83,7 @@ impl graph::Component for Component {
             );
             let queue = QueueName::Endpoint(queues.clone(), number);
             let settings = DeliverySettings {
-                queue: Some(QueueSettings {
-                    consumers: REQUESTS_MAX,
-                    ..QueueSettings::default()
-                }),
+                queue: Some(QueueSettings::default()),
                 retry: endpoint.retry(),
                 codec: Codec::Identity,
                 context_keys: Vec::new(),

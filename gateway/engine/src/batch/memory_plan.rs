@@ -96,6 +96,8 @@ pub struct MemoryPlan {
     pub waiting_requests: u64,
     /// One destination's large requests in flight.
     pub large_requests: u64,
+    /// One destination's profiles in flight beyond its usual concurrency, with their connections.
+    pub profile_requests: u64,
 
     /// The memory that state leaves for code and kernel buffers.
     pub code_and_kernel: u64,
@@ -170,6 +172,7 @@ impl MemoryPlan {
             merged_requests: budget / 4,
             waiting_requests: budget / 2,
             large_requests: (budget / 2).max(LARGE_REQUESTS_MIN),
+            profile_requests: budget / 4,
 
             code_and_kernel: limit / 16,
             purge_budget: held_data.min(limit / 4),

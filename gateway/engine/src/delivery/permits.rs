@@ -9,8 +9,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
+use super::consumer::pacing::extension::REQUESTS_MAX;
 use crate::batch::MemoryPlan;
 
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
@@ -30,6 +32,15 @@ const RANK_PERMITS: usize = 4;
 /// A request above this size also waits for memory. The number of permits bounds the smaller ones.
 const LARGE_REQUEST_BYTES: u64 = 1 << 20;
 
+/// The requests of extended windows. The other kinds of permits add up to less than the difference.
+const EXTENSION_PERMITS: usize = REQUESTS_MAX - 128;
+
+/// Each of them may need a connection. One destination gets this fraction (1/n) of the open-file limit.
+const OPEN_FILES_PART: u64 = 8;
+
+/// The memory of a connection's buffers, and of its request apart from the body.
+const CONNECTION_BYTES: u64 = 32 << 10;
+
 /// The permits of one destination.
 #[derive(Debug)]
 pub(crate) struct DestinationPermits {
@@ -43,6 +54,7 @@ pub(crate) struct DestinationPermits {
     large: Arc<Semaphore>,
     large_charge_max: u32,
     large_by_rank: RankPermits,
+    extension: ExtensionPermits,
     scan: Semaphore,
     extended: Once,
     /// The memory of the requests that its queues have read ahead, and its limit.
@@ -73,6 +85,31 @@ impl WindowMemory {
 impl Drop for WindowMemory {
     fn drop(&mut self) {
         self.resize(0);
+    }
+}
+
+/// The memory for the requests of [extended windows](super::consumer::pacing::extension), in KiB. A
+/// minimum charge also limits their number.
+#[derive(Debug)]
+struct ExtensionPermits {
+    memory: Arc<Semaphore>,
+    capacity: u32,
+    charge_min: u32,
+}
+
+impl ExtensionPermits {
+    fn new(bytes: u64, open_files_max: u64) -> Self {
+        let capacity = to_kibibytes(bytes).max(1);
+        let requests = (open_files_max / OPEN_FILES_PART).clamp(1, EXTENSION_PERMITS as u64);
+        Self {
+            memory: Arc::new(Semaphore::new(capacity as usize)),
+            capacity,
+            charge_min: capacity.div_ceil(requests as u32),
+        }
+    }
+
+    fn charge(&self, bytes: u64) -> u32 {
+        to_kibibytes(bytes + CONNECTION_BYTES).max(self.charge_min)
     }
 }
 
@@ -159,6 +196,10 @@ impl DestinationPermits {
             reserved_count,
             waiting: Semaphore::new((plan.waiting_requests / 1024) as usize),
             by_rank: RankPermits::new(RANK_PERMITS),
+            extension: ExtensionPermits::new(
+                plan.profile_requests,
+                getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            ),
             scan: Semaphore::new(1),
             large: Arc::new(Semaphore::new(large_kibibytes as usize)),
             // A request of any size gets its turn, and leaves memory for other queues if it hangs.
@@ -254,6 +295,28 @@ impl QueuePermits {
         self.acquire_weighted(bytes, 1, None).await
     }
 
+    /// Waits for a permit beyond the configured concurrency. A request that exceeds their memory never
+    /// gets one.
+    pub(crate) async fn acquire_extension(&self, bytes: u64) -> RequestPermit {
+        let extension = &self.destination.extension;
+        let charge = extension.charge(bytes);
+        if charge > extension.capacity {
+            return std::future::pending().await;
+        }
+        RequestPermit {
+            destination: extension
+                .memory
+                .clone()
+                .acquire_many_owned(charge)
+                .await
+                .ok(),
+            _first: None,
+            shards: Vec::new(),
+            _memory: None,
+            rest_of_turn: None,
+        }
+    }
+
     /// Like [`QueuePermits::acquire`], but a turn lasts for up to `weight` consecutive requests.
     /// `rank` is the queue's priority, if an uplink schedules its requests.
     pub(crate) async fn acquire_weighted(
@@ -336,6 +399,29 @@ mod tests {
         let queues = (0..1000).map(|_| destination.for_queue());
         let held: Vec<_> = queues.flat_map(|queue| acquire_all(&queue)).collect();
         assert_eq!(held.len(), 10 + RESERVED_PERMITS);
+    }
+
+    #[test]
+    fn extended_windows_stay_within_the_memory_and_the_open_files() {
+        for (budget, open_files, bytes, expected) in [
+            (256 << 20, 1 << 20, 1 << 10, 885),
+            (256 << 20, 1 << 20, 224 << 10, 256),
+            (32 << 20, 1 << 20, 32 << 10, 128),
+            (256 << 20, 512, 1 << 10, 64),
+            (32 << 20, 1 << 20, 9 << 20, 0),
+        ] {
+            let mut destination = DestinationPermits::new(10, &plan(budget));
+            Arc::get_mut(&mut destination).unwrap().extension =
+                ExtensionPermits::new(plan(budget).profile_requests, open_files);
+            let acquire = |_| {
+                destination
+                    .for_queue()
+                    .acquire_extension(bytes)
+                    .now_or_never()
+            };
+            let held: Vec<_> = (0..2000).filter_map(acquire).collect();
+            assert_eq!(held.len(), expected, "{budget} {open_files} {bytes}");
+        }
     }
 
     #[test]

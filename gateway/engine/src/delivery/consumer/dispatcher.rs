@@ -189,11 +189,15 @@ impl<'a> RequestDispatcher<'a> {
 
     /// Whether another request may be read.
     fn has_room(&self) -> bool {
-        self.consumer.sender.limit.in_use(self.permits);
+        let limit = &self.consumer.sender.limit;
+        let allowed = self.consumer.concurrency();
+        limit.in_use(self.permits);
+        if self.permits >= allowed && limit.is_extended() {
+            limit.record_demand(self.consumer.queue.pending_records() >= 2 * allowed as u64);
+        }
         // A request that cannot start would wait in memory. Its size is unknown until it is read.
         let expected_bytes = self.memory_bytes / self.in_flight.len().max(1) as u64;
-        self.permits < self.consumer.concurrency()
-            && self.memory_bytes + expected_bytes <= self.memory_bytes_max()
+        self.permits < allowed && self.memory_bytes + expected_bytes <= self.memory_bytes_max()
     }
 
     fn memory_bytes_max(&self) -> u64 {

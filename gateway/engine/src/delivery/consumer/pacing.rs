@@ -2,6 +2,7 @@
 
 pub(super) mod burst;
 pub(crate) mod concurrency;
+pub(crate) mod extension;
 pub(crate) mod link;
 pub(crate) mod request_limits;
 mod sizing;

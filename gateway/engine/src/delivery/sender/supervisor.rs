@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{PairKey, QUEUES_MAX, QueueSender, RESCAN_INTERVAL};
 use crate::{
-    batch::{QueueKey, QueueLocation},
+    batch::{QueueKey, QueueLocation, Signal},
     delivery::{
         QueueSettings,
         consumer::{QueueConsumer, pacing::concurrency::AdaptiveConcurrency},
@@ -286,18 +286,16 @@ impl<'a> ConsumerSupervisor<'a> {
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let services = sender.ctx.services();
             let ceiling = self.settings.consumers;
-            Arc::new(
-                if services.ledger().tenant_label(&key.tenant) == key.tenant {
-                    AdaptiveConcurrency::with_metric(
-                        services.metrics(),
-                        &sender.name(),
-                        key,
-                        ceiling,
-                    )
-                } else {
-                    AdaptiveConcurrency::without_metric(ceiling)
-                },
-            )
+            let mut limit = if services.ledger().tenant_label(&key.tenant) == key.tenant {
+                AdaptiveConcurrency::with_metric(services.metrics(), &sender.name(), key, ceiling)
+            } else {
+                AdaptiveConcurrency::without_metric(ceiling)
+            };
+            // Another value was chosen on purpose, and stays a limit.
+            if key.signal == Signal::Profiles && ceiling == QueueSettings::default().consumers {
+                limit.allow_extension();
+            }
+            Arc::new(limit)
         });
         // The failures of parked data must not lower the concurrency of other data.
         let limit = if location.is_bypassed() {

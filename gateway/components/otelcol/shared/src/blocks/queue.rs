@@ -32,7 +32,8 @@ pub struct SendingQueue {
     #[attr(default = true)]
     pub enabled: bool,
     /// Maximum number of concurrent requests. The actual concurrency adapts to the backend's
-    /// responses. With the default value, a distant Corten receiver gets up to 40.
+    /// responses. With the default value, a distant Corten receiver gets up to 40, and profiles
+    /// up to 1,024.
     #[attr(default = 10)]
     pub num_consumers: u64,
     /// Capacity of the queue per signal and tenant, in the unit set by `sizer`. When the queue is

@@ -16,6 +16,9 @@ const ROUNDS_MAX: u32 = 5;
 /// `num_consumers`, each of which fails at most once per backoff.
 const WAITING_MAX: u32 = 10;
 
+/// In an extended window, failures are scattered while this many requests are in flight for each.
+const IN_FLIGHT_PER_FAILURE: usize = 4;
+
 /// Data is suspected after two failures and this much time, so a brief outage causes no probe.
 const FAILING_MIN: Duration = Duration::from_secs(2);
 
@@ -91,7 +94,19 @@ pub(super) struct FailedRequest<'a> {
     /// The other requests that are in flight, and those that wait for a retry.
     pub(super) in_flight: usize,
     pub(super) waiting: usize,
+    /// Whether its queue may exceed the usual concurrency.
+    pub(super) is_extended: bool,
     pub(super) is_draining: bool,
+}
+
+impl FailedRequest<'_> {
+    /// Whether the failure says nothing about the backend. Pyroscope 2 answers hundreds of requests at
+    /// once, so even a few failures follow each other without a success in between.
+    fn is_scattered(&self) -> bool {
+        self.is_extended
+            && !self.failure.is_rate_limit
+            && IN_FLIGHT_PER_FAILURE * (self.waiting + 1) <= self.in_flight
+    }
 }
 
 /// What follows a failure.
@@ -166,7 +181,9 @@ impl FailurePolicy {
             return decision;
         }
 
-        decision.is_overload = self.extend_streak(request, backoff, now);
+        if !request.is_scattered() {
+            decision.is_overload = self.extend_streak(request, backoff, now);
+        }
         if failure.is_rate_limit && failure.requested_delay().is_none() && request.waiting > 0 {
             self.pause_until(now + backoff);
         }

@@ -55,6 +55,7 @@ impl QueueConsumer {
             accepted: self.sender.health.accepted(),
             in_flight,
             waiting: state.saved_requests(),
+            is_extended: self.sender.limit.is_extended(),
             is_draining: services.shutdown().is_draining(),
         };
         let now = Instant::now();
@@ -63,6 +64,9 @@ impl QueueConsumer {
             .policy
             .request_failed(failed, &mut progress.failures, now);
         self.check_burst(state, &outgoing.request, progress, was_rate_limited);
+        if failure.is_rate_limit {
+            self.sender.limit.rate_limited();
+        }
         if decision.is_overload {
             self.sender.limit.overloaded();
         }

@@ -3,7 +3,8 @@
 //! As in TCP, the limit grows by one for each round of responses with normal latency in which it
 //! was fully used, and shrinks when responses are slow or fail. After a backoff one request is
 //! sent, and then the window doubles in steps. The steps are longer after a long outage and have
-//! jitter, so that a recovering backend is not flooded.
+//! jitter, so that a recovering backend is not flooded. A queue of profiles may
+//! [exceed the ceiling](super::extension).
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use prometheus_client::{
 };
 use tokio::time::Instant;
 
+use super::extension::WindowExtension;
 use crate::{batch::QueueKey, delivery::consumer::random_jitter, telemetry::MetricsRegistry};
 
 /// The lowest limit.
@@ -64,6 +66,7 @@ pub(crate) struct AdaptiveConcurrency {
 #[derive(Debug)]
 struct ConcurrencyState {
     limit: f64,
+    extension: Option<WindowExtension>,
     ramp: Option<RampUp>,
     baseline: Option<BaselineLatency>,
     round: ResponseWindow,
@@ -94,6 +97,8 @@ struct ResponseWindow {
     responses: u32,
     /// Whether the whole window was in use.
     full: bool,
+    /// Whether the queue could then have used twice as many requests.
+    has_backlog: bool,
 }
 
 impl AdaptiveConcurrency {
@@ -144,6 +149,7 @@ impl AdaptiveConcurrency {
         let ceiling = ceiling.max(FLOOR);
         let state = ConcurrencyState {
             limit: ceiling.min(START) as f64,
+            extension: None,
             ramp: None,
             baseline: None,
             round: ResponseWindow::new(Duration::ZERO),
@@ -157,6 +163,25 @@ impl AdaptiveConcurrency {
         };
         limit.update_gauge(&mut limit.state.lock());
         limit
+    }
+
+    /// Lets the limit grow beyond the ceiling while the latency stays level.
+    pub(crate) fn allow_extension(&mut self) {
+        self.state.get_mut().extension = Some(WindowExtension::new(self.ceiling));
+    }
+
+    /// Whether the queue may use requests beyond the ceiling: it is allowed to, and the backend has
+    /// responded without a sign of overload.
+    pub(crate) fn is_extended(&self) -> bool {
+        let state = self.state.lock();
+        state.extension.is_some() && state.baseline.is_some() && state.window() >= self.ceiling
+    }
+
+    /// Records that a queue has all its requests in flight, and whether it could use twice as many.
+    pub(crate) fn record_demand(&self, has_backlog: bool) {
+        let mut state = self.state.lock();
+        state.round.full = true;
+        state.round.has_backlog |= has_backlog;
     }
 
     /// The number of requests that may be in flight now.
@@ -189,12 +214,9 @@ impl AdaptiveConcurrency {
         baseline.learn(average);
         let length = Duration::from_secs_f64(baseline.mean);
         // An unused limit cannot grow back, so occasional slow responses would wear it down.
-        if state.round.full && is_slow {
-            state.limit *= SLOW_FACTOR;
-        } else if state.round.full && state.ramp.is_none() {
-            state.limit += 1.0;
+        if state.round.full {
+            state.adapt_limit(self.ceiling as f64, average, is_slow);
         }
-        state.limit = state.limit.clamp(FLOOR as f64, self.ceiling as f64);
         state.round = ResponseWindow::new(length);
         self.update_gauge(&mut state);
     }
@@ -222,8 +244,18 @@ impl AdaptiveConcurrency {
     /// Lowers the limit after several requests have failed.
     pub(crate) fn overloaded(&self) {
         let mut state = self.state.lock();
-        state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
+        state.halve_limit();
         self.update_gauge(&mut state);
+    }
+
+    /// Ends an extension at a rate limit. Every success would otherwise open the whole window again.
+    pub(crate) fn rate_limited(&self) {
+        let mut state = self.state.lock();
+        if state.limit > self.ceiling as f64 {
+            state.halve_limit();
+            state.limit = state.limit.min(self.ceiling as f64);
+            self.update_gauge(&mut state);
+        }
     }
 
     /// Records a backoff of the whole queue, after which the window starts again at one request.
@@ -252,6 +284,26 @@ impl Drop for AdaptiveConcurrency {
 }
 
 impl ConcurrencyState {
+    /// Changes the limit after a round that used all of it, with this average latency in seconds.
+    fn adapt_limit(&mut self, ceiling: f64, latency: f64, is_slow: bool) {
+        let limit = self.limit;
+        self.limit = match &mut self.extension {
+            _ if is_slow => (limit * SLOW_FACTOR).max(FLOOR as f64),
+            _ if self.ramp.is_some() => limit,
+            Some(extension) if limit >= ceiling => {
+                extension.next_limit(limit, latency, self.round.has_backlog)
+            }
+            _ => (limit + 1.0).min(ceiling),
+        };
+    }
+
+    fn halve_limit(&mut self) {
+        if let Some(extension) = &mut self.extension {
+            extension.record_overload(self.limit);
+        }
+        self.limit = (self.limit * FAILURE_FACTOR).max(FLOOR as f64);
+    }
+
     fn window(&self) -> usize {
         let limit = self.limit as usize;
         self.ramp
@@ -287,6 +339,7 @@ impl ResponseWindow {
             seconds: 0.0,
             responses: 0,
             full: false,
+            has_backlog: false,
         }
     }
 }
@@ -333,6 +386,46 @@ mod tests {
             before = limit.window();
         }
         assert_eq!(before, FLOOR);
+    }
+
+    /// Runs rounds with a backlog, at a latency that depends on the window. Returns the windows.
+    async fn extend(limit: &AdaptiveConcurrency, latency: impl Fn(u32) -> Duration) -> Vec<usize> {
+        let mut windows = Vec::new();
+        for _ in 0..100 {
+            let latency = latency(limit.window() as u32);
+            limit.record_demand(true);
+            tokio::time::sleep(latency).await;
+            limit.answered(latency);
+            windows.push(limit.window());
+        }
+        windows
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn extension_doubles_only_while_the_latency_stays_level() {
+        const LATENCY: Duration = Duration::from_millis(500);
+        let extensible = || {
+            let mut limit = AdaptiveConcurrency::new(10, Gauge::default());
+            limit.allow_extension();
+            limit
+        };
+        let limit = extensible();
+        let windows = extend(&limit, |_| LATENCY).await;
+        assert_eq!(windows[..8], [20, 40, 80, 160, 320, 640, 1024, 1024]);
+
+        limit.rate_limited();
+        assert_eq!(limit.window(), 10);
+        let windows = extend(&limit, |_| LATENCY).await;
+        assert_eq!(windows[4..7], [320, 512, 544]);
+
+        // This backend processes 40 requests at once. The latency is level up to 60, which may then double.
+        let windows = extend(&extensible(), |window| LATENCY * window.max(40) / 40).await;
+        assert!(
+            windows[2..]
+                .iter()
+                .all(|window| (40..=125).contains(window)),
+            "{windows:?}"
+        );
     }
 
     #[tokio::test(start_paused = true)]

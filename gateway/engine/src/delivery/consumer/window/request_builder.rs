@@ -115,7 +115,13 @@ impl<'a> RequestBuilder<'a> {
             let tenants = consumer.ctx.services().tenants();
             let weight = tenants.weight(&consumer.sender.key.tenant);
             let rank = consumer.sender.uplink_rank();
-            let mut turn = pin!(permits.acquire_weighted(bytes, weight, rank));
+            let mut turn = pin!(async {
+                tokio::select! {
+                    biased;
+                    permit = permits.acquire_weighted(bytes, weight, rank) => permit,
+                    permit = permits.acquire_extension(bytes), if consumer.sender.limit.is_extended() => permit,
+                }
+            });
             // The permits already limit the number of queues that have a request in flight.
             if capacity.is_some() {
                 break (index, turn.await);

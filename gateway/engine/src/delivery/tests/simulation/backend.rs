@@ -23,7 +23,7 @@ use protos::{
     pyroscope,
     response::PartialSuccess,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     clock,
@@ -153,6 +153,8 @@ pub(super) struct BackendState {
     pub(super) rejected_by_timing: BTreeSet<u32>,
     /// The seconds that a rate-limited request must wait, in place of the backend's default.
     pub(super) rate_limit_delay: Option<u64>,
+    /// As in Pyroscope 2, requests wait for the end of a segment of this length, counted from this time.
+    pub(super) segments: Option<(Duration, Instant)>,
     /// The used part of the rate limit's burst, and when it was computed.
     burst_used: (f64, Instant),
     /// Whether a request has failed with an error that is not known to be permanent.
@@ -355,6 +357,7 @@ impl ModelBackend {
             stored: BTreeMap::new(),
             rejected_by_timing: BTreeSet::new(),
             rate_limit_delay: None,
+            segments: None,
             burst_used: (0.0, Instant::now()),
             has_failed: false,
             received: 0,
@@ -492,7 +495,14 @@ impl ModelBackend {
         let latency = self.behaviour.latency;
         let delay = latency.mul_f64(clock::random((self.seed, "delay", ids)));
         sleep(delay).await;
-        let response = convert(self.receive(ids));
+        let response = self.receive(ids);
+        let segments = self.state().segments;
+        let segments = segments.filter(|_| matches!(response, ModelResponse::Http(200, ..)));
+        let response = convert(response);
+        if let Some((length, start)) = segments {
+            let number = start.elapsed().div_duration_f64(length) as u32;
+            sleep_until(start + (number + 1) * length).await;
+        }
         sleep(latency - delay).await;
         response
     }

@@ -69,7 +69,7 @@ impl BackendFlaw {
 }
 
 /// The default retry settings of the protocol's exporter.
-fn default_retry(protocol: BackendProtocol) -> RetryPolicy {
+pub(super) fn default_retry(protocol: BackendProtocol) -> RetryPolicy {
     let otlp = settings().retry;
     let (initial, max) = match protocol.family() {
         PayloadFamily::Otlp => return otlp,

@@ -14,6 +14,7 @@ struct TestQueue {
     accepted: u64,
     in_flight: usize,
     waiting: usize,
+    is_extended: bool,
 }
 
 impl TestQueue {
@@ -39,6 +40,7 @@ impl TestQueue {
             accepted: 1,
             in_flight: 0,
             waiting: 0,
+            is_extended: false,
         }
     }
 
@@ -58,6 +60,7 @@ impl TestQueue {
             accepted: self.accepted,
             in_flight: self.in_flight,
             waiting: self.waiting,
+            is_extended: self.is_extended,
             is_draining: false,
         };
         self.policy.request_failed(request, failures, self.now)
@@ -168,6 +171,20 @@ fn scattered_failures_slow_the_queue_only_while_ten_requests_wait() {
     queue.waiting = 10;
     assert!(queue.fail().is_overload);
     assert_eq!(queue.pause(), BACKOFF / 10);
+}
+
+#[test]
+fn extended_window_ignores_failures_until_a_quarter_as_many_wait_as_are_in_flight() {
+    let mut queue = TestQueue::unavailable();
+    queue.is_extended = true;
+    queue.in_flight = 100;
+    for waiting in 0..25 {
+        queue.waiting = waiting;
+        assert!(!queue.fail().is_overload);
+        assert_eq!(queue.pause(), Duration::ZERO);
+    }
+    queue.waiting = 25;
+    assert!(queue.fail().is_overload);
 }
 
 #[test]
