@@ -238,6 +238,17 @@ impl QueuePermits {
         permit.shards.len()
     }
 
+    /// Whether the destination has all the requests in flight that its settings allow.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.destination.shared.available_permits() == 0
+    }
+
+    /// Whether extended windows have no room for a request of this size.
+    pub(crate) fn is_extension_exhausted(&self, bytes: u64) -> bool {
+        let extension = &self.destination.extension;
+        extension.memory.available_permits() < extension.charge(bytes) as usize
+    }
+
     /// Adds shared permits to the destination, unless a queue has already done so.
     pub(crate) fn extend_once(&self, permits: usize) {
         let destination = &self.destination;

@@ -29,6 +29,8 @@ pub struct QueueSettings {
     pub budget: QueueBudget,
     /// The maximum number of requests in flight.
     pub consumers: usize,
+    /// The name of the argument that sets it.
+    pub consumers_argument: &'static str,
     /// Whether a request blocks on a full queue instead of being refused immediately.
     pub block_on_overflow: bool,
     /// How records are batched unless an `otelcol.processor.batch` specifies it.
@@ -55,6 +57,7 @@ impl Default for QueueSettings {
             size,
             budget: QueueBudget::default(),
             consumers: 10,
+            consumers_argument: "num_consumers",
             block_on_overflow: false,
             merging: None,
             catch_up: CatchUp::default(),

@@ -62,6 +62,8 @@ pub struct QueueBacklog {
     pub last_failure: Option<RetryableFailure>,
     /// Set if the queue holds old data and is not catching up.
     pub lag: Option<Box<QueueLag>>,
+    /// The setting to raise, if the queue is falling behind only because of its own limit.
+    pub limited_by: Option<&'static str>,
     /// The part of the pending data that is parked.
     pub parked: Option<ParkedData>,
     /// The cluster members whose older samples some of the pending data waits for, sorted.
@@ -258,6 +260,9 @@ impl Ledger {
             seconds_to_full,
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
+            limited_by: stats
+                .oldest
+                .and_then(|_| self.shared.lag.limiting_setting(labels)),
             lag: None,
             parked: None,
             waiting_for: Vec::new(),

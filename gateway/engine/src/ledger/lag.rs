@@ -26,6 +26,9 @@ const WINDOW_MIN: Duration = Duration::from_secs(15);
 /// A backlog must shrink by this percentage of the input, or noise would hide a constant one.
 const CATCH_UP_PERCENT: u64 = 2;
 
+/// How long a queue's report that it is at its limit stays valid. It repeats it every few seconds.
+const LIMIT_LIFETIME: Duration = Duration::from_secs(15);
+
 /// How far a queue is behind, and why.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueLag {
@@ -100,6 +103,8 @@ impl LagWindow {
 pub(super) struct LagTracker {
     windows: Mutex<HashMap<QueueLabels, LagWindow>>,
     errors: Mutex<HashMap<QueueLabels, (Instant, String)>>,
+    /// The setting because of which each queue last fell behind.
+    limits: Mutex<HashMap<QueueLabels, (Instant, &'static str)>>,
 }
 
 /// The age of the oldest data, if it is old enough for the queue to be sampled.
@@ -125,6 +130,9 @@ impl LagTracker {
         self.errors
             .lock()
             .retain(|_, (failed, _)| time - *failed < BEHIND_AGE);
+        self.limits
+            .lock()
+            .retain(|_, (reached, _)| time - *reached < LIMIT_LIFETIME);
 
         let mut windows = self.windows.lock();
         let mut previous = std::mem::take(&mut *windows);
@@ -145,6 +153,12 @@ impl LagTracker {
                 windows.insert(labels, window);
             }
         }
+    }
+
+    /// The setting because of which a queue is falling behind, if any.
+    pub(super) fn limiting_setting(&self, labels: &QueueLabels) -> Option<&'static str> {
+        let (reached, setting) = *self.limits.lock().get(labels)?;
+        (reached.elapsed() < LIMIT_LIFETIME).then_some(setting)
     }
 
     /// The lag of a queue, given the time of its oldest data that is not parked.
@@ -172,18 +186,27 @@ impl LagTracker {
 impl Ledger {
     /// Records the error of a request, which is shown if its queue falls behind.
     pub fn record_request_error(&self, queue: &str, message: &str) {
-        if let Some((component, key)) = QueueKey::parse(queue) {
-            let labels = QueueLabels {
-                component: component.to_owned(),
-                signal: key.signal.as_str(),
-                tenant: self.shared.tenants.label_for(&key.tenant).to_string(),
-            };
-            self.shared
-                .lag
-                .errors
-                .lock()
-                .insert(labels, (Instant::now(), message.to_owned()));
+        if let Some(labels) = self.labels_of_queue(queue) {
+            let error = (Instant::now(), message.to_owned());
+            self.shared.lag.errors.lock().insert(labels, error);
         }
+    }
+
+    /// Records that a queue is falling behind only because of this setting.
+    pub(crate) fn record_limit_reached(&self, queue: &str, setting: &'static str) {
+        if let Some(labels) = self.labels_of_queue(queue) {
+            let limit = (Instant::now(), setting);
+            self.shared.lag.limits.lock().insert(labels, limit);
+        }
+    }
+
+    fn labels_of_queue(&self, queue: &str) -> Option<QueueLabels> {
+        let (component, key) = QueueKey::parse(queue)?;
+        Some(QueueLabels {
+            component: component.to_owned(),
+            signal: key.signal.as_str(),
+            tenant: self.shared.tenants.label_for(&key.tenant).to_string(),
+        })
     }
 }
 

@@ -42,6 +42,8 @@ pub enum ProblemKind {
     DestinationFailing,
     /// A queue holds old data and is not catching up. The subject is the signal.
     QueueBehind,
+    /// A queue is falling behind only because of its own limit. The subject is the signal.
+    QueueAtLimit,
     /// A failing destination will stop a healthy one when its queue is full. The subject is the
     /// destination and the signal.
     SharedBackpressure,

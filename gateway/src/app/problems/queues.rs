@@ -22,6 +22,7 @@ pub(super) fn list(
 ) -> Vec<NodeProblem> {
     let mut problems = failing_destinations(views, accounts);
     problems.extend(queues_behind(accounts));
+    problems.extend(queues_at_limit(accounts));
     problems.extend(queues_without_consumer(accounts));
     problems.extend(
         services
@@ -117,8 +118,40 @@ fn queues_behind(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
     problems.collect()
 }
 
-/// Names a queue that is behind, with both rates and the last error.
-pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
+/// Lists one queue for each component and signal. One that is far behind names the setting in that problem.
+fn queues_at_limit(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
+    let mut problems = BTreeMap::new();
+    for (account, backlog) in backlogs(accounts).filter(|(_, backlog)| backlog.lag.is_none()) {
+        let Some(setting) = backlog.limited_by else {
+            continue;
+        };
+        let id = component_of(&account.component);
+        problems.entry((id, account.signal)).or_insert_with(|| {
+            let message = format!(
+                "{} are falling behind ({} items queued): {}",
+                describe_data(account),
+                backlog.items,
+                describe_limit(setting)
+            );
+            NodeProblem::new(
+                ProblemKind::QueueAtLimit,
+                ProblemSeverity::Warning,
+                &message,
+            )
+            .with_component(id)
+            .with_subject(account.signal.as_str())
+        });
+    }
+    problems.into_values().collect()
+}
+
+fn describe_limit(setting: &str) -> String {
+    format!(
+        "the backend accepts them, but the limit of requests in flight is reached; raise {setting}"
+    )
+}
+
+fn describe_data(account: &LedgerAccount) -> String {
     let mut data = account.signal.to_string();
     if !account.tenant.is_empty() {
         data = format!("{data} from tenant {}", account.tenant);
@@ -126,6 +159,16 @@ pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
     if let Some((_, endpoint)) = account.component.split_once('#') {
         data = format!("{data} for endpoint {endpoint}");
     }
+    data
+}
+
+/// Names a queue that is behind, with both rates and the last error.
+pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
+    let data = describe_data(account);
+    let limited_by = account
+        .backlog
+        .as_ref()
+        .and_then(|backlog| backlog.limited_by);
     let awaited = account
         .backlog
         .as_ref()
@@ -134,7 +177,10 @@ pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
     let cause = match &lag.last_error {
         Some(error) => format!("last error: {}", redact::text(error)),
         None if !awaited.is_empty() => format!("waiting for older samples on {awaited}"),
-        None => "no request has failed recently".to_owned(),
+        None => limited_by.map_or_else(
+            || "no request has failed recently".to_owned(),
+            describe_limit,
+        ),
     };
     format!(
         "{data} are {} behind and not catching up: {} items/s in, {} items/s out; {cause}",
@@ -206,6 +252,34 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use super::*;
+
+    #[test]
+    fn queue_at_its_limit_is_a_warning_that_names_the_setting() {
+        let account = LedgerAccount {
+            component: "loki.write.a".to_owned(),
+            signal: Signal::Logs,
+            tenant: String::new(),
+            accepted: 0,
+            delivered: 0,
+            refused: BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            dead_lettered: BTreeMap::new(),
+            backlog: Some(QueueBacklog {
+                items: 7,
+                limited_by: Some("min_shards"),
+                ..QueueBacklog::default()
+            }),
+        };
+        let problems = queues_at_limit(&[account.clone(), account]);
+        assert_eq!(problems[0].severity, ProblemSeverity::Warning);
+        assert_eq!(
+            Vec::from_iter(problems.iter().map(ToString::to_string)),
+            [
+                "loki.write.a: logs are falling behind (7 items queued): the backend accepts them, \
+                 but the limit of requests in flight is reached; raise min_shards"
+            ]
+        );
+    }
 
     #[test]
     fn queue_that_is_behind_is_one_problem_with_its_rates_and_error() {

@@ -124,6 +124,7 @@ impl DeliverySnapshot {
                 ProblemKind::DataLoss
                 | ProblemKind::ComponentStarting
                 | ProblemKind::Paused
+                | ProblemKind::QueueAtLimit
                 | ProblemKind::SharedBackpressure => continue,
                 // One outage is listed in turn as each of these kinds.
                 ProblemKind::ComponentFailed

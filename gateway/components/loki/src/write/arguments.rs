@@ -188,6 +188,7 @@ impl EndpointBlock {
             queue: Some(QueueSettings {
                 size,
                 consumers: usize::try_from(queue.min_shards.max(1)).unwrap_or(1),
+                consumers_argument: "min_shards",
                 block_on_overflow: queue.block_on_overflow,
                 merging: Some(MergeSettings {
                     items: u64::MAX,

@@ -17,6 +17,7 @@ use super::{
         policy::RequestFailures, request_failure::FailureAction, retry::RetryState,
         retryable::RetryableFailure,
     },
+    pacing::limit_monitor::LimitMonitor,
     window::{
         merged_request::MergedRequest,
         request_builder::{ReadError, RequestBuilder, SendCapacity},
@@ -64,6 +65,7 @@ pub(super) struct RequestDispatcher<'a> {
     permits: usize,
     plain_bytes: u64,
     memory_bytes: u64,
+    at_limit: Option<LimitMonitor>,
     has_unsaved_acks: bool,
     /// The requests in flight that have shards, by their first record.
     sharded: Vec<(wal::Position, Arc<ShardTracker>)>,
@@ -93,6 +95,7 @@ impl<'a> RequestDispatcher<'a> {
             permits: 0,
             plain_bytes: 0,
             memory_bytes: 0,
+            at_limit: None,
             has_unsaved_acks: false,
             sharded: Vec::new(),
             slow_at: None,
@@ -195,9 +198,33 @@ impl<'a> RequestDispatcher<'a> {
         if self.permits >= allowed && limit.is_extended() {
             limit.record_demand(self.consumer.queue.pending_records() >= 2 * allowed as u64);
         }
-        // A request that cannot start would wait in memory. Its size is unknown until it is read.
-        let expected_bytes = self.memory_bytes / self.in_flight.len().max(1) as u64;
-        self.permits < allowed && self.memory_bytes + expected_bytes <= self.memory_bytes_max()
+        self.permits < allowed && self.has_memory()
+    }
+
+    /// A request that cannot start would wait in memory. Its size is unknown until it is read.
+    fn has_memory(&self) -> bool {
+        self.memory_bytes + self.expected_bytes() <= self.memory_bytes_max()
+    }
+
+    fn expected_bytes(&self) -> u64 {
+        self.memory_bytes / self.in_flight.len().max(1) as u64
+    }
+
+    /// The setting that keeps another request from starting, if it is not the backend's behaviour.
+    fn reached_limit(&self) -> Option<&'static str> {
+        let QueueConsumer {
+            sender, settings, ..
+        } = &**self.consumer;
+        if !self.has_memory() {
+            Some("--memory.budget")
+        } else if !sender.permits.is_exhausted() {
+            None
+        } else if sender.limit.is_extended() {
+            let is_exhausted = sender.permits.is_extension_exhausted(self.expected_bytes());
+            is_exhausted.then_some("--memory.budget or the open-file limit, or add nodes")
+        } else {
+            Some(settings.consumers_argument)
+        }
     }
 
     fn memory_bytes_max(&self) -> u64 {
@@ -241,6 +268,11 @@ impl<'a> RequestDispatcher<'a> {
         self.plain_bytes += outgoing.request.plain_bytes();
         self.memory_bytes += outgoing.memory_bytes;
         self.in_flight.push(consumer.spawn(outgoing, permit));
+        if let Some(setting) = self.reached_limit()
+            && state.saved_requests() == 0
+        {
+            LimitMonitor::record(&mut self.at_limit, consumer, setting, self.builder.latency);
+        }
     }
 
     /// Acknowledges a request that is done, or saves its progress for the retry.
@@ -271,6 +303,7 @@ impl<'a> RequestDispatcher<'a> {
             self.end.get_or_insert(DispatchEnd::Outdated);
         }
         if let Err(failure) = result {
+            self.at_limit = None;
             let in_flight = self.in_flight.len();
             let action = consumer.handle_request_failure(state, &mut outgoing, &failure, in_flight);
             let FailureAction::Drop(reason) = action else {

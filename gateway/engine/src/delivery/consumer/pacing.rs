@@ -3,6 +3,7 @@
 pub(super) mod burst;
 pub(crate) mod concurrency;
 pub(crate) mod extension;
+pub(super) mod limit_monitor;
 pub(crate) mod link;
 pub(crate) mod request_limits;
 mod sizing;

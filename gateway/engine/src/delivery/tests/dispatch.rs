@@ -1,6 +1,6 @@
 //! Tests of what may pass a waiting request, and of merging records that are not adjacent.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use protos::{loki, prometheus::SeriesWriter};
 use tokio::time::{Instant, sleep};
@@ -177,20 +177,22 @@ impl DispatchFixture {
 
     /// Queues one record for each header value, body and number of items.
     async fn append_bodies(&self, records: impl IntoIterator<Item = (u64, Bytes, u64)>) {
-        let append = |(header, bytes, items): (u64, Bytes, u64)| {
-            let frame = OtlpFrame {
-                codec: Codec::Identity,
-                plain_length: bytes.len() as u64,
-                bytes,
-            };
-            let metadata = RequestMetadata::new([("x-api-key".to_owned(), header.to_string())]);
-            wal::Append {
-                queues: (&self.queue).into(),
-                record: record::encode(&frame, items, &metadata, &BatchContext::default()),
-            }
-        };
+        let append = |(header, bytes, items)| self.to_append(header, bytes, items);
         let appends: Vec<_> = records.into_iter().map(append).collect();
         self.rig.services.wal().commit(appends).await.unwrap();
+    }
+
+    fn to_append(&self, header: u64, bytes: Bytes, items: u64) -> wal::Append {
+        let frame = OtlpFrame {
+            codec: Codec::Identity,
+            plain_length: bytes.len() as u64,
+            bytes,
+        };
+        let metadata = RequestMetadata::new([("x-api-key".to_owned(), header.to_string())]);
+        wal::Append {
+            queues: (&self.queue).into(),
+            record: record::encode(&frame, items, &metadata, &BatchContext::default()),
+        }
     }
 
     fn stored(&self) -> Vec<u64> {
@@ -516,5 +518,43 @@ fn retry_after_is_honoured_while_other_data_is_parked() {
 
         until("all lines are stored", || fixture.stored().len() == 101).await;
         assert_complete_and_ordered(&fixture.finish().await, 101, |item| item.min(2));
+    });
+}
+
+#[test]
+fn queue_reports_its_limit_only_if_that_alone_makes_it_fall_behind() {
+    clock::run(async {
+        let every_tenth = Vec::from_iter((0..2000).step_by(10));
+        for (origins, age_step, failures, expected) in [
+            (20, 0, &[][..], Some("num_consumers")),
+            (1, 0, &[], None),
+            (20, 1, &[], None),
+            (20, 0, &every_tenth, None),
+        ] {
+            let format = PayloadFormat::Prometheus;
+            let fixture = DispatchFixture::start(format, batching(4, 1), failures);
+            let oldest = SystemTime::now() - 3600 * SECOND;
+            let appends = (0..1000).map(|item| {
+                let mut append = fixture.to_append(0, encode_item(format, item % origins, item), 1);
+                // A queue whose oldest data gets younger is catching up.
+                append.record.accepted_at = oldest + Duration::from_secs(age_step * item);
+                append
+            });
+            let services = &fixture.rig.services;
+            services
+                .wal()
+                .commit(appends.collect::<Vec<_>>())
+                .await
+                .unwrap();
+            sleep(12 * SECOND).await;
+
+            let backlog = services.ledger().accounts().pop().unwrap().backlog;
+            assert_eq!(
+                backlog.unwrap().limited_by,
+                expected,
+                "{origins} {age_step}"
+            );
+            fixture.rig.end().await;
+        }
     });
 }

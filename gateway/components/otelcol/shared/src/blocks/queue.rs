@@ -215,6 +215,7 @@ impl SendingQueue {
                 CatchUpOrder::InOrder => CatchUp::InOrder,
             },
             consumers: usize::try_from(self.num_consumers).unwrap_or(usize::MAX),
+            consumers_argument: "num_consumers",
             block_on_overflow: self.blocks_on_overflow(),
             merging: self.batch.as_ref().map(QueueBatch::merging),
             request_bytes_max: self

@@ -406,6 +406,7 @@ impl QueueConfig {
         QueueSettings {
             size: QueueSize::Unbounded,
             consumers: usize::try_from(self.max_shards).unwrap_or(usize::MAX),
+            consumers_argument: "max_shards",
             block_on_overflow: false,
             merging: Some(MergeSettings {
                 items: self.max_samples_per_send,
