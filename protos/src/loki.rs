@@ -109,6 +109,11 @@ pub fn streams(request: &[u8]) -> impl Iterator<Item = Stream<'_>> {
 }
 
 impl<'a> Stream<'a> {
+    /// The encoded message.
+    pub fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+
     /// The label string, such as `{job="a"}`.
     pub fn labels(self) -> &'a [u8] {
         field::bytes(self.0, 1).unwrap_or_default()

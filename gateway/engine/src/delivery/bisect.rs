@@ -4,3 +4,4 @@ pub(super) mod budget;
 pub(super) mod error_parser;
 pub(super) mod item_order;
 mod loki_line;
+pub(super) mod named_stream;

@@ -15,6 +15,7 @@
 //! side between level 0 and level 1, and each origin is in at most one of them.
 
 pub(super) mod patience;
+pub(super) mod stream_marks;
 
 use std::{
     collections::HashMap,
@@ -23,9 +24,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use protos::Signal;
 use tokio::time::Instant;
 
-use self::patience::ParkedPatience;
+use self::{
+    patience::ParkedPatience,
+    stream_marks::{StreamMark, StreamMarks},
+};
 use super::{RetryCause, payload_format::PayloadFormat, record};
 use crate::batch::QueueLocation;
 
@@ -53,6 +58,7 @@ pub(super) struct ParkedQueues {
     /// By depth.
     levels: Mutex<Vec<ParkedLevel>>,
     deliveries: AtomicU64,
+    pub(super) marks: StreamMarks,
 }
 
 #[derive(Debug)]
@@ -63,6 +69,8 @@ struct ParkedLevel {
     origin_ends: HashMap<u64, wal::Position>,
     /// The records before this position are in `origin_ends`.
     indexed_end: wal::Position,
+    /// An earlier run or configuration has parked the records before this position.
+    end_at_open: wal::Position,
     /// The end of the delay that the backend requested for the first data of this level.
     not_before: Option<Instant>,
     /// Whether its last attempt failed, and no outage has ended since.
@@ -106,6 +114,7 @@ impl ParkedQueues {
             format,
             levels,
             deliveries: AtomicU64::new(0),
+            marks: StreamMarks::default(),
         }
     }
 
@@ -139,6 +148,7 @@ impl ParkedQueues {
         };
         let level = ParkedLevel {
             location,
+            end_at_open: queue.end(),
             queue,
             origin_ends: HashMap::new(),
             indexed_end: wal::Position::default(),
@@ -205,6 +215,17 @@ impl ParkedQueues {
         holders
     }
 
+    /// Removes the marks of the recovered streams that no level below this queue holds.
+    pub(super) fn unmark_recovered(&self, below: QueueLocation) {
+        let recovered = self.marks.recovered();
+        let holders = self.holders(below, &recovered);
+        self.marks.unmark(
+            recovered
+                .into_iter()
+                .filter(|stream| !holders.contains_key(stream)),
+        );
+    }
+
     /// Whether a level has space to index these origins.
     pub(super) fn can_hold(
         &self,
@@ -253,7 +274,15 @@ impl ParkedQueues {
             {
                 let (records, next) = queue.peek_with_positions(from, INDEX_CHUNK_BYTES)?;
                 for (position, record) in records {
-                    let origins = self.held_origins(&record);
+                    let is_refused = location == LIMITED_PARKED
+                        && self.format.signal() == Signal::Logs
+                        && self.with_level(location, |level| position < level.end_at_open)
+                            == Some(true);
+                    if is_refused {
+                        self.marks
+                            .mark(self.read_origins(&record, true), StreamMark::Refused);
+                    }
+                    let origins = self.read_origins(&record, false);
                     let record_end = wal::Position::from_sequence(position.sequence() + 1);
                     self.with_level(location, |level| level.add_origins(origins, record_end));
                 }
@@ -265,10 +294,11 @@ impl ParkedQueues {
         Ok(())
     }
 
-    /// An unreadable record holds no origins; it will not be sent.
-    fn held_origins(&self, record: &wal::Record) -> Vec<u64> {
+    /// The origins of a record, if it `is_passable` or not as requested. An unreadable record has none; it
+    /// will not be sent.
+    fn read_origins(&self, record: &wal::Record, is_passable: bool) -> Vec<u64> {
         let stored = record::decode(record).ok();
-        let stored = stored.filter(|stored| !stored.is_passable);
+        let stored = stored.filter(|stored| stored.is_passable == is_passable);
         let runs = stored
             .and_then(|stored| Some(self.format.runs(&stored.metadata, &stored.plain().ok()?)));
         runs.iter()

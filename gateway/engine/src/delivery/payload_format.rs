@@ -242,7 +242,7 @@ impl PayloadFormat {
     /// The items of a request, as runs of one origin.
     pub(super) fn runs(self, metadata: &RequestMetadata, body: &Bytes) -> Vec<ItemRun> {
         let run = |identity: &[u8], items| ItemRun {
-            identity: xxh64(identity, 0),
+            identity: origin_identity(identity),
             items,
         };
 
@@ -269,6 +269,22 @@ impl PayloadFormat {
         }
     }
 
+    /// The origin and the encoded size of each stream or resource in a request of logs.
+    pub(super) fn stream_sizes(self, body: &Bytes) -> Vec<(u64, u64)> {
+        let size = |identity, encoded: &[u8]| (origin_identity(identity), encoded.len() as u64);
+        if self == Self::Loki {
+            let streams = loki::streams(body);
+            streams
+                .map(|stream| size(stream.labels(), stream.bytes()))
+                .collect()
+        } else {
+            let resources = protos::resources(body);
+            resources
+                .map(|resource| size(resource.identity(), resource.bytes()))
+                .collect()
+        }
+    }
+
     /// The item numbers at which to split a request into parts of at most `bytes_max`, as far as
     /// possible.
     pub(super) fn split_points(self, body: &Bytes, bytes_max: NonZeroU64) -> Vec<u64> {
@@ -290,6 +306,11 @@ impl PayloadFormat {
         ends.pop();
         ends
     }
+}
+
+/// The identity of the origin with these encoded labels or attributes.
+pub(super) fn origin_identity(encoded: &[u8]) -> u64 {
+    xxh64(encoded, 0)
 }
 
 /// A sample, histogram or data point.

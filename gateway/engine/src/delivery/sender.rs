@@ -5,7 +5,7 @@ mod supervisor;
 
 use std::{
     collections::HashMap,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     time::{Duration, SystemTime},
 };
 
@@ -87,6 +87,7 @@ pub struct QueueSender {
     /// The meter of all queues, if they share one size.
     shared_meter: Option<Arc<CapacityMeter>>,
     blocked_queues: Arc<BlockedQueues>,
+    is_loki: Arc<AtomicBool>,
 }
 
 impl QueueSender {
@@ -124,6 +125,7 @@ impl QueueSender {
             opened,
             open_permits: Semaphore::new(CONCURRENT_OPENS),
             blocked_queues,
+            is_loki: Arc::default(),
         }
     }
 
@@ -247,6 +249,7 @@ impl QueueSender {
             limit: limit.clone(),
             key: key.clone(),
             destination: self.destination.clone(),
+            is_loki: self.is_loki.clone(),
             codec: self.settings.codec,
             permits,
             halving_budget: HalvingBudget::default(),

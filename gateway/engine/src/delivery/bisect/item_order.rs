@@ -1,6 +1,6 @@
 //! The order of a request's items, in which every part of the request is a range.
 
-use std::ops::Range;
+use std::{collections::HashMap, ops::Range};
 
 /// Consecutive items of one resource, series or stream, which is called their origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,40 @@ impl ItemOrder {
         boundary
     }
 
+    /// Moves the items of each origin for which `is_separate` holds behind the others of a range, keeping
+    /// the order within each group. Returns the indexes at which the later groups begin.
+    pub(crate) fn group(
+        &mut self,
+        indexes: &Range<u64>,
+        is_separate: impl Fn(u64) -> bool,
+    ) -> Vec<u64> {
+        let mut groups = HashMap::new();
+        let mut keyed = Vec::new();
+        for item in self.items(indexes) {
+            let origin = self.origin_of(*item);
+            let key = is_separate(origin).then(|| *groups.entry(origin).or_insert(*item));
+            keyed.push((key, *item));
+        }
+        keyed.sort_unstable();
+
+        for (slot, (_, item)) in self.items[to_usize_range(indexes)].iter_mut().zip(&keyed) {
+            *slot = *item;
+        }
+        let neighbours = (indexes.start + 1..).zip(keyed.windows(2));
+        neighbours
+            .filter(|(_, pair)| pair[0].0 != pair[1].0)
+            .map(|(index, _)| index)
+            .collect()
+    }
+
+    /// The origin of the items in a range, if all have the same.
+    pub(crate) fn only_origin(&self, indexes: &Range<u64>) -> Option<u64> {
+        let mut origins = self.origins(indexes);
+        origins
+            .next()
+            .filter(|first| origins.all(|origin| origin == *first))
+    }
+
     /// Restores the original order within a range.
     pub(crate) fn sort(&mut self, indexes: &Range<u64>) {
         self.items[to_usize_range(indexes)].sort_unstable();
@@ -88,6 +122,19 @@ fn to_usize_range(indexes: &Range<u64>) -> Range<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn grouping_gives_each_separate_origin_a_range_of_its_own() {
+        let runs = [1, 2, 3, 4, 1, 2, 3].map(|identity| ItemRun { identity, items: 1 });
+        let mut order = ItemOrder::new(runs);
+
+        assert_eq!(order.group(&(0..7), |origin| origin % 2 == 1), [3, 5]);
+        assert_eq!(order.items(&(0..7)), [1, 3, 5, 0, 4, 2, 6]);
+        assert_eq!(
+            [0..3, 3..5].map(|range| order.only_origin(&range)),
+            [None, Some(1)]
+        );
+    }
 
     #[test]
     fn arranging_moves_matching_items_last_and_keeps_their_order() {

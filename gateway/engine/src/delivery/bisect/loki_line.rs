@@ -64,8 +64,7 @@ impl<'a> LokiLine<'a> {
                 .iter()
                 .filter(|(key, _)| is_label_of(label, key))
                 .peekable();
-            let is_added_by_loki = label == "service_name" || label.starts_with("__");
-            is_added_by_loki && candidates.peek().is_none()
+            is_added_by_loki(label) && candidates.peek().is_none()
                 || candidates.any(|(_, own)| **own == **value)
         })
     }
@@ -136,6 +135,11 @@ impl<'a> LokiLine<'a> {
         }
         flat
     }
+}
+
+/// Whether Loki adds this label to a stream that lacks it.
+pub(super) fn is_added_by_loki(label: &str) -> bool {
+    label == "service_name" || label.starts_with("__")
 }
 
 fn flatten<'a>(

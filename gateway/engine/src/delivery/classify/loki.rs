@@ -3,6 +3,10 @@
 //! Loki parses the whole request first. After that, it skips invalid lines and stores the rest. The
 //! reasons are those of its own metrics.
 
+use std::collections::BTreeMap;
+
+use decoders::loki_labels::parse_labels;
+
 use super::{
     model::{
         ANY_STATUS, BackendModel,
@@ -132,6 +136,50 @@ pub fn rejection_reasons() -> impl Iterator<Item = &'static str> {
         Rejected(reason, ..) | Limited(reason) => Some(reason),
         _ => None,
     })
+}
+
+/// Whether an error message is one of Loki's.
+pub(in crate::delivery) fn is_loki_error(message: &str) -> bool {
+    let message = message.to_ascii_lowercase();
+    let mut phrases = MODEL.rules.iter().flat_map(|rule| rule.phrases);
+    !message.is_empty() && phrases.any(|phrase| message.contains(phrase))
+}
+
+/// The last stream that a message names in full, as text and as labels.
+pub(in crate::delivery) fn named_stream(message: &str) -> Option<(&str, BTreeMap<String, String>)> {
+    message.rmatch_indices("stream").find_map(|(index, word)| {
+        let rest = message[index + word.len()..].trim_start_matches([':', ' ', '\'']);
+        let text = rest.starts_with('{').then(|| leading_labels(rest))??;
+        let labels = parse_labels(text)
+            .ok()
+            .filter(|labels| !labels.is_empty())?;
+        Some((text, labels))
+    })
+}
+
+/// The text up to the first closing brace that is not in a quoted value.
+fn leading_labels(text: &str) -> Option<&str> {
+    let mut is_quoted = false;
+    let mut bytes = text.bytes().enumerate();
+    while let Some((index, byte)) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            b'}' if !is_quoted => return Some(&text[..=index]),
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Adds the stream that `error` names to its truncated `message`, unless that has it in full.
+pub(super) fn keep_named_stream(message: String, error: &str) -> String {
+    match named_stream(error) {
+        Some((text, _)) if !message.contains(text) && !text.contains(char::is_control) => {
+            format!("{message} (stream {text})")
+        }
+        _ => message,
+    }
 }
 
 /// The default status for lines that Loki discards because an operator has blocked ingestion.

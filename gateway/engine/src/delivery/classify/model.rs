@@ -151,6 +151,9 @@ impl ErrorMeaning {
             reason,
             message,
         };
+        let partial = |cause, message| {
+            DeliveryVerdict::retry(cause, after, loki::keep_named_stream(message, error))
+        };
         match self {
             Self::Rejected(..) | Self::Ancillary => {
                 let rejection = Rejection {
@@ -161,10 +164,8 @@ impl ErrorMeaning {
                 DeliveryVerdict::Rejected(rejection.known(self.to_rejection()))
             }
             Self::Busy => DeliveryVerdict::retry(RetryCause::Busy, after, message),
-            Self::Throttled => DeliveryVerdict::retry(RetryCause::Throttled, after, message),
-            Self::Limited(reason) => {
-                DeliveryVerdict::retry(RetryCause::Limited(reason), after, message)
-            }
+            Self::Throttled => partial(RetryCause::Throttled, message),
+            Self::Limited(reason) => partial(RetryCause::Limited(reason), message),
             Self::Interrupted => DeliveryVerdict::retry(RetryCause::Unanswered, after, message),
             Self::TooLarge => DeliveryVerdict::TooLarge { message },
             Self::Deduplicated => drop_all(DEDUPLICATED, String::new()),

@@ -9,5 +9,6 @@ pub(super) mod progress;
 mod rejection;
 pub(crate) mod request_sender;
 mod response;
+mod separation;
 pub(super) mod sub_request;
 pub(super) mod task;

@@ -14,12 +14,14 @@ mod delivery_rules;
 mod fan_out;
 mod gateway;
 mod invariants;
+mod loki;
 mod parking;
 mod plain_sender;
 mod plan;
 mod response;
 mod scenarios;
 mod stage;
+mod stream_limits;
 mod sustained_load;
 mod throughput;
 

@@ -1,6 +1,10 @@
 //! Sends a request, whole or as sub-requests, until it is done or must wait.
 
-use std::{num::NonZeroU64, sync::Arc, time::Duration};
+use std::{
+    num::NonZeroU64,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -37,6 +41,8 @@ pub(crate) struct RequestSender {
     pub(crate) key: QueueKey,
     pub(crate) payload_format: PayloadFormat,
     pub(crate) destination: Arc<dyn Destination>,
+    /// Whether an error of the destination has shown that it is Loki.
+    pub(crate) is_loki: Arc<AtomicBool>,
     pub(crate) codec: Codec,
     /// The client headers that the destination forwards.
     pub(crate) context_keys: Vec<String>,
@@ -78,7 +84,13 @@ impl RequestSender {
         request: &MergedRequest,
         progress: &mut RequestProgress,
     ) -> Result<(), RetryableFailure> {
+        self.mark_fast_streams(request);
+        let mut separated_at = None;
         loop {
+            let revision = Some(self.slot.pair.parked.marks.revision());
+            if std::mem::replace(&mut separated_at, revision) != revision {
+                self.separate_streams(request, progress);
+            }
             let wave = progress.next_wave(self.payload_format, self.limit.window());
             if wave.is_empty() {
                 return Ok(());

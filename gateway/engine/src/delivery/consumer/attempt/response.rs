@@ -64,8 +64,13 @@ impl RequestSender {
         if response.verdict.reached_storage() {
             self.record_accepted(progress, sub.has_failed);
         }
+        let is_named = self.update_marks(&response.verdict, request, progress, &sub);
         self.reinterpret(&mut response.verdict, request, progress, &sub);
         let failure = self.describe_failure(&response, is_itemized, &mut sub);
+        if is_named && !self.slot.location.is_parked() {
+            // The stream is parked before the next wave, wherever halving has put its lines.
+            progress.park_cause = Some(failure.clone());
+        }
 
         let verdict = &response.verdict;
         let input = DecisionInput {

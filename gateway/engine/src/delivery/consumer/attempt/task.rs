@@ -1,6 +1,6 @@
 //! Runs one request as a task, and records its outcome in the WAL.
 
-use std::sync::Arc;
+use std::{num::NonZeroU64, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
@@ -76,7 +76,14 @@ impl QueueConsumer {
         if is_unsent && progress.shards.is_some() {
             split_by_stream(request, progress);
         }
+        if request.entries.len() > 1 && request.plain_bytes() > self.request_bytes_max() {
+            // It was enlarged for streams that travel alone, and none of its parts may exceed the limit.
+            progress.bytes_max = progress
+                .bytes_max
+                .or(NonZeroU64::new(self.request_bytes_max()));
+        }
         progress.since.get_or_insert_with(Instant::now);
+        self.unmark_recovered_streams(request);
         self.divert_held_origins(request, progress);
 
         let sent = sender.send(request, progress).boxed().await;

@@ -47,6 +47,25 @@ impl QueueConsumer {
         loaded.unwrap_or(Err(wal::Error::Closed))
     }
 
+    /// Lets the marked streams share requests again that have succeeded, and have no backlog here or in
+    /// a parked queue.
+    pub(crate) fn unmark_recovered_streams(&self, request: &MergedRequest) {
+        let parked = &self.slot.pair.parked;
+        if self.slot.location.is_parked() || parked.marks.delivered_count() == 0 {
+            return;
+        }
+        // Requests of the same streams are sent one at a time, while the next one is being filled.
+        let requests = if request.payload_format.is_ordered() {
+            1
+        } else {
+            self.concurrency()
+        };
+        let in_progress = request.entries.len() * (requests + 1);
+        if self.queue.pending_records() <= in_progress as u64 {
+            parked.unmark_recovered(self.slot.location);
+        }
+    }
+
     /// Marks the items for parking whose origins have older data in a parked queue or on another
     /// node.
     pub(crate) fn divert_held_origins(

@@ -302,6 +302,7 @@ impl QueueConsumer {
         let mut items = span.start + candidate.items.start..span.start + candidate.items.end;
         request.ensure_order(&mut saved);
         self.divert_held_origins(&request, &mut saved);
+        sender.separate_streams(&request, &mut saved);
 
         let (mut progress, sub, response) = loop {
             let mut progress = saved.clone();
@@ -322,6 +323,10 @@ impl QueueConsumer {
         let may_pass = kind == ProbeKind::Overtaking || !format.has_series();
         let passed = order.origins(&sub.range).filter(|_| may_pass);
         let passed: HashSet<u64> = passed.map(|origin| format.order_key(origin)).collect();
+
+        if response.verdict.retry_cause().is_some() {
+            sender.update_marks(&response.verdict, &request, &progress, &sub);
+        }
 
         // A backend validates a request before it stores it, so it rejects and drops data during an
         // outage of its storage too.

@@ -32,6 +32,9 @@ const SMALL_QUEUE_AGE: Duration = Duration::from_secs(60);
 /// Smaller requests compress noticeably worse, which matters most on the slowest links.
 const ZSTD_MERGE_BYTES: u64 = 256 << 10;
 
+/// The most marked streams for which a request is enlarged. Each of them costs a pass over it.
+const SEPARATE_STREAMS_MAX: usize = 16;
+
 /// The factor on the default concurrency for a link with high latency.
 const LONG_LINK_FACTOR: usize = 4;
 
@@ -136,6 +139,31 @@ impl QueueConsumer {
             .permits
             .merge_bytes(shared_bytes)
             .min(self.sender.merge_bytes())
+    }
+
+    /// The size up to which records are merged while streams travel alone. Their parts would otherwise be
+    /// small, and the round trips would throttle the queue.
+    pub(crate) fn separated_bytes_max(&self) -> u64 {
+        let streams = self
+            .slot
+            .pair
+            .parked
+            .marks
+            .delivered_count()
+            .min(SEPARATE_STREAMS_MAX);
+        self.divided_bytes_max(streams)
+    }
+
+    /// The size of a merged request that is sent in this many parts.
+    pub(crate) fn divided_bytes_max(&self, parts: usize) -> u64 {
+        if parts <= 1 {
+            return 0;
+        }
+        // Streams do not divide evenly, and a part above the limit needs a second round trip.
+        (self.request_bytes_max() / 4 * 3)
+            .saturating_mul(parts as u64)
+            .min(self.merge_bytes_available())
+            .min(self.ctx.services().memory().plan().queue_requests)
     }
 
     /// The minimum interval between requests that are not full.

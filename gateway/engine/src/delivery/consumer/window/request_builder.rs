@@ -313,6 +313,7 @@ impl<'a> RequestBuilder<'a> {
         if self.latency >= SLOW_RESPONSE {
             request.bytes_max = due_bytes.max(consumer.sharded_bytes_max());
         }
+        request.bytes_max = request.bytes_max.max(consumer.separated_bytes_max());
         let batch = OpenBatch {
             deadline,
             due_bytes,

@@ -84,12 +84,7 @@ impl QueueConsumer {
         if !self.has_shards() {
             return 0;
         }
-        // Streams do not divide evenly, and a shard above the limit needs a second round trip.
-        let shard_bytes = self.request_bytes_max() / 4 * 3;
-        shard_bytes
-            .saturating_mul(self.concurrency() as u64)
-            .min(self.merge_bytes_available())
-            .min(self.ctx.services().memory().plan().queue_requests)
+        self.divided_bytes_max(self.concurrency())
     }
 
     /// Acquires permits for as many shards as a request can use, if that is more than one. Other

@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     clock,
+    loki::{BULKY_BYTES, BULKY_SERIES, IngesterState},
     response::{ModelResponse, NO_QUORUM, PROXY_PAGE, UNKNOWN_ERROR},
 };
 use crate::{
@@ -61,6 +62,11 @@ pub(super) struct SimulatedItem {
 }
 
 impl SimulatedItem {
+    /// The text that makes a line bulky.
+    fn padding(&self) -> String {
+        " ".repeat(BULKY_BYTES * usize::from(BULKY_SERIES.contains(&self.series)))
+    }
+
     fn ha_labels(&self) -> Vec<(&'static str, &'static str)> {
         let replica = HA_REPLICAS
             .iter()
@@ -155,6 +161,7 @@ pub(super) struct BackendState {
     pub(super) rate_limit_delay: Option<u64>,
     /// As in Pyroscope 2, requests wait for the end of a segment of this length, counted from this time.
     pub(super) segments: Option<(Duration, Instant)>,
+    pub(super) ingester: IngesterState,
     /// The used part of the rate limit's burst, and when it was computed.
     burst_used: (f64, Instant),
     /// Whether a request has failed with an error that is not known to be permanent.
@@ -251,7 +258,7 @@ impl BackendProtocol {
                 for item in items {
                     writer.entry(
                         item.time * 1_000_000,
-                        &item.id.to_string(),
+                        &format!("{}{}", item.id, item.padding()),
                         std::iter::empty(),
                     );
                     writer.end_stream(&format!("{{job=\"{}\"}}", item.series));
@@ -265,6 +272,7 @@ impl BackendProtocol {
                         log_records: vec![logs::LogRecord {
                             time_unix_nano: item.time as u64 * 1_000_000,
                             flags: item.id,
+                            severity_text: item.padding(),
                             ..Default::default()
                         }],
                         ..Default::default()
@@ -324,7 +332,8 @@ impl BackendProtocol {
                 .collect(),
             Self::Loki => loki::streams(body)
                 .flat_map(|stream| stream.entries())
-                .map(|entry| std::str::from_utf8(entry.line()).unwrap().parse().unwrap())
+                .map(|entry| entry.line().split(|byte| *byte == b' ').next().unwrap())
+                .map(|id| std::str::from_utf8(id).unwrap().parse().unwrap())
                 .collect(),
             Self::OtlpLogs => protos::resources(body)
                 .flat_map(|resource| resource.scopes())
@@ -358,6 +367,7 @@ impl ModelBackend {
             rejected_by_timing: BTreeSet::new(),
             rate_limit_delay: None,
             segments: None,
+            ingester: IngesterState::default(),
             burst_used: (0.0, Instant::now()),
             has_failed: false,
             received: 0,
@@ -478,7 +488,9 @@ impl ModelBackend {
         match self.protocol {
             _ if item.series < state.series_max? => None,
             BackendProtocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
-            BackendProtocol::Loki => Some((429, "Maximum active stream limit exceeded")),
+            BackendProtocol::Loki | BackendProtocol::OtlpLogs => {
+                Some((429, "Maximum active stream limit exceeded"))
+            }
             BackendProtocol::Pyroscope => Some((429, PROFILE_SERIES_LIMIT)),
             _ if self.behaviour.rolls_back || HA_REPLICAS[1].contains(&item.series) => None,
             _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
@@ -547,9 +559,13 @@ impl ModelBackend {
             return self.with_written(ModelResponse::new(202, ""), items.len());
         }
 
+        let is_lost = clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses;
+        state.has_failed |= is_lost;
+        if self.protocol.signal() == Signal::Logs {
+            return self.push_streams(&mut state, &items, is_lost);
+        }
         let errors = self.store(&mut state, &items);
-        if clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses {
-            state.has_failed = true;
+        if is_lost {
             return ModelResponse::ConnectionReset;
         }
 
@@ -574,7 +590,11 @@ impl ModelBackend {
     }
 
     /// Stores the valid items unless the request is rolled back, and returns the others' errors.
-    fn store(&self, state: &mut BackendState, items: &[SimulatedItem]) -> Vec<(u16, &'static str)> {
+    pub(super) fn store(
+        &self,
+        state: &mut BackendState,
+        items: &[SimulatedItem],
+    ) -> Vec<(u16, &'static str)> {
         let is_prometheus = self.protocol.has_series() && self.behaviour.rolls_back;
         let rolls_back = match self.protocol {
             BackendProtocol::OtlpTraces => true,

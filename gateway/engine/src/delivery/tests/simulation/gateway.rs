@@ -195,6 +195,7 @@ impl SimulatedGateway {
         self.states.clear();
 
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
+            backend.state().ingester.named.clear();
             let ctx = ctx(&name(index));
             self.states.push(ctx.states().clone());
             let family = protocol.family();

@@ -18,7 +18,9 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
     let totals = gateway.totals(index);
     let dead_letters = gateway.dead_letters(index).await;
     let stored_at = gateway.destinations[index].0.state().stored.clone();
-    let stored: BTreeSet<u32> = stored_at.keys().copied().collect();
+    let mut stored: BTreeSet<u32> = stored_at.keys().copied().collect();
+    // Loki has answered for these as if it had stored them, and nothing else showed otherwise.
+    stored.extend(&gateway.destinations[index].0.state().ingester.unreported);
     let history = gateway.history.lock();
     let missed = history.missed.get(&index).cloned().unwrap_or_default();
     let context = format!("destination {index}: {totals:?}");

@@ -34,6 +34,25 @@ impl RequestProgress {
         }
     }
 
+    /// Divides the pending sub-requests so that each of these origins shares none with another origin.
+    pub(crate) fn separate_origins(&mut self, is_separate: impl Fn(u64) -> bool) {
+        let Some(order) = &mut self.order else { return };
+        for sub in std::mem::take(&mut self.pending) {
+            if order.only_origin(&sub.range).is_some()
+                || !order.contains(&sub.range, |_, origin| is_separate(origin))
+            {
+                self.pending.push_back(sub);
+                continue;
+            }
+            let mut start = sub.range.start;
+            let boundaries = Arc::make_mut(order).group(&sub.range, &is_separate);
+            for end in boundaries.into_iter().chain([sub.range.end]) {
+                self.pending.push_back(sub.part(start..end));
+                start = end;
+            }
+        }
+    }
+
     /// Removes the matching items from at most `limit` pending sub-requests, and returns them.
     pub(crate) fn extract_pending(
         &mut self,

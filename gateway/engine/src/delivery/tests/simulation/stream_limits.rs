@@ -1,0 +1,159 @@
+//! Streams that are over one of Loki's limits, and are not the last of their requests.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    MINUTE, SECOND,
+    backend::{BackendBehaviour, BackendProtocol, FailureMode, ModelBackend},
+    clock,
+    gateway::SimulatedGateway,
+    loki::BULKY_SERIES,
+    run_cases,
+    scenarios::{MIMIR, drain, start},
+};
+
+const LOKI: [BackendProtocol; 2] = [BackendProtocol::Loki, BackendProtocol::OtlpLogs];
+const BULKY: u32 = BULKY_SERIES.start;
+
+/// Admits the series below 10, which are one resource over OTLP.
+const AT_STREAM_LIMIT: BackendBehaviour = BackendBehaviour {
+    series_max: Some(10),
+    ..MIMIR
+};
+
+/// Queues a backlog while Loki is down. Each record has these bulky lines, and then a quiet one.
+async fn queue_backlog(
+    gateway: &mut SimulatedGateway,
+    backend: &ModelBackend,
+    records: u32,
+    bulky: &[u32],
+) {
+    backend.state().outage = Some(FailureMode::ConnectionRefused);
+    for _ in 0..records {
+        let series = bulky.iter().copied().chain([0]);
+        gateway.submit(0, series, |_| false).await.unwrap();
+    }
+    backend.state().outage = None;
+}
+
+/// The number of requests that these series take.
+async fn count_requests(
+    gateway: &mut SimulatedGateway,
+    backend: &ModelBackend,
+    series: &[u32],
+) -> usize {
+    let before = backend.state().requests.len();
+    gateway.submit(0, series.iter().copied(), |_| false).await;
+    drain(gateway).await;
+    backend.state().requests.len() - before
+}
+
+#[test]
+fn fast_drain_of_one_stream_loses_no_line() {
+    run_cases("protocol", LOKI, async |protocol| {
+        let (mut gateway, backend) = start(protocol, MIMIR, true);
+        if protocol == BackendProtocol::OtlpLogs {
+            // Only an error shows that an OTLP backend is Loki.
+            backend.state().series_max = Some(10);
+            gateway.submit(0, [10], |_| false).await;
+            sleep(SECOND).await;
+            backend.state().series_max = None;
+        }
+        queue_backlog(&mut gateway, &backend, 60, &[BULKY; 8]).await;
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0), [].into());
+        assert!(gateway.has_parked(0));
+
+        sleep(MINUTE).await;
+        assert_eq!(count_requests(&mut gateway, &backend, &[BULKY, 0]).await, 1);
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn backend_without_a_stream_limit_is_not_throttled() {
+    run_cases("protocol", LOKI, async |protocol| {
+        let behaviour = BackendBehaviour {
+            latency: Duration::from_millis(20),
+            ..MIMIR
+        };
+        let (mut gateway, backend) = start(protocol, behaviour, true);
+        backend.state().ingester.is_unlimited = true;
+        let bulky = Vec::from_iter((0..8).map(|stream| BULKY + 10 * stream));
+        queue_backlog(&mut gateway, &backend, 160, &bulky).await;
+        drain(&gateway).await;
+
+        // Merged, the 80 MiB take about 55 requests. Eight streams that travel alone would take 450.
+        let requests = backend.state().requests.len();
+        assert!(requests <= 110, "{requests} requests");
+        assert!(!gateway.has_parked(0));
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn refused_stream_is_never_counted_as_delivered() {
+    let cases = LOKI
+        .into_iter()
+        .flat_map(|protocol| [(protocol, false), (protocol, true)]);
+    run_cases("case", cases, async |(protocol, restarts)| {
+        let (mut gateway, backend) = start(protocol, AT_STREAM_LIMIT, true);
+        gateway.submit(0, [0, 1, 10], |_| false).await;
+        sleep(SECOND).await;
+        if restarts {
+            gateway.stop_components().await;
+            gateway.restart(false);
+        }
+        for _ in 0..5 {
+            gateway.submit(0, [10, 0, 1], |_| false).await;
+            sleep(SECOND).await;
+        }
+        let totals = gateway.totals(0);
+        assert_eq!((totals.delivered, totals.queued), (12, 6));
+
+        backend.state().series_max = None;
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0), [].into());
+        assert_eq!(count_requests(&mut gateway, &backend, &[10, 0, 1]).await, 1);
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn thousand_refused_streams_delay_no_other() {
+    clock::run(async {
+        let (mut gateway, backend) = start(BackendProtocol::Loki, AT_STREAM_LIMIT, false);
+        let refused = 10..1010;
+        for series in refused.clone() {
+            gateway.submit(0, [series], |_| false).await;
+            sleep(SECOND / 10).await;
+        }
+
+        for round in 0..10 {
+            // While the limit is lifted, the parked streams take 40 seconds for each record.
+            if round == 5 {
+                backend.state().series_max = None;
+            }
+            let submitted = Instant::now();
+            let ids = gateway
+                .submit(0, refused.clone().chain(0..10), |_| false)
+                .await
+                .unwrap();
+            sleep(10 * SECOND).await;
+            let state = backend.state();
+            assert!(
+                ids[1000..]
+                    .iter()
+                    .all(|id| state.stored[id] - submitted < SECOND / 10)
+            );
+            assert!(gateway.totals(0).delivered <= state.stored.len() as u64);
+        }
+        gateway
+            .wait(30 * MINUTE, SimulatedGateway::is_drained)
+            .await;
+        assert_eq!(gateway.missing(0), [].into());
+        gateway.stop().await;
+    });
+}
