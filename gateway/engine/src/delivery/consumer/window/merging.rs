@@ -50,11 +50,11 @@ impl RequestWindow<'_> {
         }
     }
 
-    /// Completes the oldest open batch, and returns whether there was one.
+    /// Completes the oldest open batch that could then be sent, and returns whether there was one.
     pub(in crate::delivery::consumer) fn close_oldest_batch(&mut self) -> bool {
         self.requests
             .iter_mut()
-            .any(|request| request.batch.take().is_some())
+            .any(|request| request.blockers.is_empty() && request.batch.take().is_some())
     }
 
     pub(super) fn close_if_full(&mut self, index: usize) {
