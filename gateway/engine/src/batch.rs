@@ -10,6 +10,7 @@ mod consumer;
 mod effects;
 pub mod index_cache;
 mod labels;
+pub(crate) mod log_times;
 mod loki;
 mod memory_plan;
 mod memory_waiters;

@@ -19,7 +19,6 @@ mod destination;
 mod endpoints;
 mod ha_labels;
 mod handoff;
-mod log_times;
 mod loop_guard;
 mod operations;
 mod order;
@@ -54,7 +53,6 @@ pub use handoff::{
     APPLIED_RULES, HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget,
     InboxError, OfferResponse, RELABELLED, hand_off_to_peers,
 };
-pub(crate) use log_times::oldest_line;
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use protos::{Fields, LogRecord, Resource, Span, SplitGranularity, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::{
-    PayloadFamily, RecordError, log_times::record_timestamp, payload_format::PayloadFormat, record,
+use super::{PayloadFamily, RecordError, payload_format::PayloadFormat, record};
+use crate::batch::{
+    BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, log_times::record_timestamp,
+    otlp_series,
 };
-use crate::batch::{BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, otlp_series};
 
 /// The partition, item count and body of a part of a request.
 type PartitionBody = (u64, u64, Bytes);

@@ -6,10 +6,7 @@ use std::{
 };
 
 use super::{LogHead, OrderStamp, QueueScopes, scan::QueueProgress, unix_milliseconds};
-use crate::{
-    batch::{QueueLocation, Signal},
-    delivery::oldest_line,
-};
+use crate::batch::{QueueLocation, Signal, log_times::oldest_line};
 
 /// A younger record of the open epoch is about to be sent, and is not worth decoding.
 const READ_AFTER: Duration = Duration::from_secs(1);

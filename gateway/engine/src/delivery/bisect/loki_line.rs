@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use decoders::loki_labels::parse_labels;
 use protos::{Attribute, AttributeValue, LogRecord, Resource, Scope, loki};
 
-use crate::delivery::log_times::record_timestamp;
+use crate::batch::log_times::record_timestamp;
 
 const SECOND_NANOSECONDS: u64 = 1_000_000_000;
 

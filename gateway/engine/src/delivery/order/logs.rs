@@ -8,9 +8,8 @@ use std::{collections::BTreeSet, sync::OnceLock, time::SystemTime};
 
 use super::stall::Blocker;
 use crate::{
-    batch::QueueLocation,
+    batch::{QueueLocation, log_times::oldest_line},
     cluster::{DeliverySchedule, LogHead, QueueScopes, unix_milliseconds},
-    delivery::oldest_line,
 };
 
 /// Identifies a log queue among the backlogs of the cluster.

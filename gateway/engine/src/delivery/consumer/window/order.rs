@@ -7,8 +7,8 @@ use protos::{LogRecord, Signal};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    batch::{OtlpFrame, index_cache, otlp_series},
-    delivery::{log_times::record_timestamp, payload_format::PayloadFormat},
+    batch::{OtlpFrame, index_cache, log_times::record_timestamp, otlp_series},
+    delivery::payload_format::PayloadFormat,
 };
 
 /// How far timestamps may be ahead of the pending data that they pass. Backends accept data that is

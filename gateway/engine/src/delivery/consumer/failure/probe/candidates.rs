@@ -12,16 +12,18 @@ use std::{
 use protos::Signal;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::delivery::{
-    PayloadFormat,
-    consumer::{
-        attempt::progress::RequestProgress,
-        window::{
-            merged_request::{MergedRequest, items_within},
-            order::LEAD_MAX,
+use crate::{
+    batch::log_times::read_timestamps,
+    delivery::{
+        PayloadFormat,
+        consumer::{
+            attempt::progress::RequestProgress,
+            window::{
+                merged_request::{MergedRequest, items_within},
+                order::LEAD_MAX,
+            },
         },
     },
-    log_times::read_timestamps,
 };
 
 /// The records at the front of the queue, from which single items may be taken, and which may

@@ -2,18 +2,36 @@
 
 use std::time::UNIX_EPOCH;
 
+use bytes::Bytes;
+use prost::Message;
 use protos::{LogRecord, loki};
 
-use super::record;
-use crate::batch::{QueueKey, exporter_type};
+use super::{Codec, QueueKey, exporter_type};
+
+/// The attributes of a WAL record that its body is read with. `delivery::record` has all of them.
+#[derive(Message)]
+struct BodyAttributes {
+    #[prost(string, tag = "1")]
+    codec: String,
+    #[prost(uint64, tag = "2")]
+    plain_length: u64,
+}
+
+fn read_body(stored: &wal::Record) -> Option<Bytes> {
+    let attributes = BodyAttributes::decode(&*stored.attributes).ok()?;
+    match attributes.codec.parse().ok()? {
+        Codec::Identity => Some(stored.payload.clone()),
+        codec => codec
+            .decompress(&stored.payload, attributes.plain_length)
+            .ok(),
+    }
+}
 
 /// The timestamp of the oldest line in a record of this log queue, in Unix seconds. A record without
 /// readable timestamps counts as written when it was accepted.
 pub(crate) fn oldest_line(queue: &str, stored: &wal::Record) -> u32 {
     let exporter = QueueKey::parse(queue).and_then(|(destination, _)| exporter_type(destination));
-    let body = record::decode(stored)
-        .ok()
-        .and_then(|stored| stored.plain().ok());
+    let body = read_body(stored);
     let mut timestamps = Vec::new();
     let is_loki = exporter == Some("loki.write.");
     read_timestamps(is_loki, &body.unwrap_or_default(), &mut timestamps);
@@ -31,7 +49,7 @@ pub(crate) fn oldest_line(queue: &str, stored: &wal::Record) -> u32 {
 }
 
 /// Appends the timestamps of the lines in a Loki or OTLP request, in Unix nanoseconds.
-pub(super) fn read_timestamps(is_loki: bool, body: &[u8], timestamps: &mut Vec<Option<u64>>) {
+pub(crate) fn read_timestamps(is_loki: bool, body: &[u8], timestamps: &mut Vec<Option<u64>>) {
     if is_loki {
         let lines = loki::streams(body).flat_map(|stream| stream.entries());
         timestamps.extend(lines.map(|line| Some(line.timestamp_nanoseconds().max(0) as u64)));
@@ -43,7 +61,7 @@ pub(super) fn read_timestamps(is_loki: bool, body: &[u8], timestamps: &mut Vec<O
 }
 
 /// A record without either timestamp gets the backend's current time, so it is never late.
-pub(super) fn record_timestamp(record: LogRecord<'_>) -> Option<u64> {
+pub(crate) fn record_timestamp(record: LogRecord<'_>) -> Option<u64> {
     match record.time_unix_nano() {
         0 => Some(record.observed_time_unix_nano()).filter(|time| *time > 0),
         time => Some(time),
