@@ -219,6 +219,11 @@ bench-hop: optimised
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
 	$(TOOLS)/$@/bin/python -B loadtest/collector/hop.py $(CORTEN) $(BASELINE) $(ARGS)
 
+bench-latency: optimised
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	PATH="$(TOOLS)/bench-collector/bin:$$PATH" $(TOOLS)/$@/bin/python -B loadtest/collector/latency.py $(CORTEN) $(BASELINE) $(ARGS)
+
 bench-scale-out: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt

@@ -26,10 +26,11 @@ class Measurement(NamedTuple):
 
 
 class Backend(ThreadingHTTPServer):
-    request_queue_size = 128
+    request_queue_size = 1024
 
-    def __init__(self) -> None:
+    def __init__(self, delay_response: Callable[[], None] = lambda: None) -> None:
         super().__init__(("127.0.0.1", 0), ExportHandler)
+        self.delay_response = delay_response
         self.bodies: list[bytes] = []
         self.last_arrival = 0.0
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -46,6 +47,7 @@ class ExportHandler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.delay_response()
         if not self.path.startswith("/discard"):
             self.server.bodies.append(body)
             self.server.last_arrival = time.monotonic()

@@ -42,7 +42,7 @@ def build_collector_configuration(workload: Workload, directory: str, port: int,
     if gzip_level is not None:
         exporter |= {"compression": "gzip", "compression_params": {"level": gzip_level}}
 
-    processors = {**workload.processors, "batch": {}}
+    processors = {**workload.processors, "batch": {}} if workload.has_batch else workload.processors
     components: dict[str, object] = {"receivers": receivers, "processors": processors, "exporters": {workload.exporter: exporter}}
     pipelines: dict[str, object] = {workload.signal: {"receivers": list(receivers), "processors": list(processors), "exporters": [workload.exporter]}}
     if workload.has_span_metrics:

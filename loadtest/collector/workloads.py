@@ -16,6 +16,7 @@ class Workload:
     # A run consists of whole cycles, which differ only in timestamps and trace IDs.
     items_per_cycle: int = 20_000
     exporter: Literal["otlphttp", "prometheusremotewrite"] = "otlphttp"
+    has_batch: bool = True
     has_span_metrics: bool = False
     relabel_rules: list[dict[str, object]] = field(default_factory=list)
 
