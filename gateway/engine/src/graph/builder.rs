@@ -10,6 +10,7 @@ mod fetch;
 mod foreach;
 mod import;
 mod selection;
+mod target_ids;
 mod test_mode;
 
 use std::{
@@ -23,6 +24,7 @@ pub(super) use custom::exports_of;
 pub(super) use fetch::{FetchedById, PendingFetch};
 pub(super) use foreach::{RETENTION_MAX, RetainedItems};
 pub(super) use selection::TemplateSelection;
+pub(super) use target_ids::TargetIds;
 
 use super::{
     ComponentUpdate,

@@ -16,7 +16,7 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
-    builder::{RetainedItems, TemplateSelection},
+    builder::{RetainedItems, TargetIds, TemplateSelection},
     module::{CustomComponentCatalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
 };
 
@@ -56,6 +56,8 @@ pub(super) struct PlannedNode {
     pub(super) retained: Option<RetainedItems>,
     /// Empty unless it is a `foreach`.
     pub(super) selection: TemplateSelection,
+    /// How a `foreach` identifies its targets.
+    pub(super) target_ids: TargetIds,
 }
 
 /// A reference to a node.
@@ -148,6 +150,7 @@ impl<'a> ScopePlan<'a> {
                 measured: module_scope.measured,
                 retained: None,
                 selection: TemplateSelection::default(),
+                target_ids: TargetIds::default(),
             });
         }
 

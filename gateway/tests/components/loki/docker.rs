@@ -289,6 +289,42 @@ async fn container_that_discovery_removes_is_read_to_its_end() {
     }
 }
 
+/// Reads the container in a `foreach` over targets, which have the content of the file as a label.
+fn in_foreach_over_targets(source: String) -> String {
+    let (start, rest) = source.split_once("targets = ").unwrap();
+    let (_, end) = rest.split_once('\n').unwrap();
+    format!(
+        r#"discovery.relabel "all" {{
+            targets = [{{
+                __meta_docker_container_id = "abc",
+                __meta_state = local.file.id.content,
+                app = "shop",
+            }}]
+        }}
+        foreach "all" {{
+            collection = discovery.relabel.all.output
+            var = "each"
+            template {{
+                {start}targets = [each]
+                {end}
+            }}
+        }}"#
+    )
+}
+
+#[tokio::test]
+async fn foreach_item_keeps_its_position_when_a_label_of_its_container_changes() {
+    let (agent, gateway) = DockerAgent::start(in_foreach_over_targets).await;
+    std::fs::write(agent.directory.path().join("id"), "unready").unwrap();
+    let page = "/api/v0/web/components/discovery.relabel.all";
+    gateway.until(page, "unready").await.unwrap();
+    agent.reload(&gateway, "shop", "changed").await;
+    agent.container.print(1, 2, "last words");
+    agent
+        .assert_both_lines_arrive_once(gateway, "{app=\"changed\"}")
+        .await;
+}
+
 #[tokio::test]
 async fn container_that_a_reload_removes_stops_and_keeps_its_position() {
     let (agent, gateway) = DockerAgent::start(|source| source).await;

@@ -2,8 +2,11 @@
 
 use std::{fs, io::Write, path::PathBuf};
 
+use http::Method;
 use serde_json::json;
-use test_support::{Gateway, eventually, kubernetes::MockApiServer, loki::Loki};
+use test_support::{
+    Gateway, eventually, free_port, http_request, kubernetes::MockApiServer, loki::Loki,
+};
 
 use super::file_changes::{ledger_count, reload_with};
 
@@ -390,6 +393,86 @@ async fn removed_item_is_read_through_its_own_stages() {
     for (tenant, labels) in agent.loki.names() {
         let item = format!("item={:?}", agent.path(&format!("{tenant}.txt")));
         assert!(labels.contains(&item), "{labels}");
+    }
+}
+
+/// Release 0.2.0 numbered all targets, as a template that reads no logs still does.
+#[tokio::test]
+async fn numbered_targets_keep_their_queues_when_labels_identify_them() {
+    let (loki, address) = Loki::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let config = |names: &[&str], source: &str, address: &str| {
+        let target = |name: &&str| {
+            let path = directory.path().join(name);
+            format!("{{__path__ = {path:?}, tenant = {name:?}}}")
+        };
+        let targets = Vec::from_iter(names.iter().map(target)).join(", ");
+        format!(
+            r#"discovery.relabel "all" {{ targets = [{targets}] }}
+            foreach "a" {{
+                collection = discovery.relabel.all.output
+                var = "each"
+                template {{
+                    {source}
+                    loki.write "out" {{
+                        endpoint {{
+                            url = "http://{address}/loki/api/v1/push"
+                            tenant_id = each.tenant
+                        }}
+                    }}
+                }}
+            }}"#
+        )
+    };
+    let ports = [("job", free_port()), ("web", free_port())];
+    let api = format!(
+        r#"loki.source.api "in" {{
+            http {{
+                listen_address = "127.0.0.1"
+                listen_port = {{job = {}, web = {}}}[each.tenant]
+            }}
+            forward_to = [loki.write.out.receiver]
+        }}"#,
+        ports[0].1, ports[1].1
+    );
+    let file = r#"loki.source.file "in" {
+        targets = [each]
+        forward_to = [loki.write.out.receiver]
+    }"#;
+    let flags = [
+        "--stability.level=experimental",
+        "--storage.drain-timeout=100ms",
+    ];
+    let start = async |config: String| {
+        let gateway = Gateway::start(directory.path(), &config, &flags);
+        gateway.await.unwrap()
+    };
+
+    let down = format!("127.0.0.1:{}", free_port());
+    let gateway = start(config(&["job", "web"], &api, &down)).await;
+    for (name, port) in ports {
+        let body = json!({"streams": [{"stream": {"a": "b"}, "values": [["1", name]]}]});
+        let api = format!("127.0.0.1:{port}");
+        let json = [("content-type", "application/json")];
+        let response = http_request(
+            &api,
+            Method::POST,
+            "/loki/api/v1/push",
+            &json,
+            body.to_string(),
+        );
+        assert_eq!(response.await.unwrap().0, 204);
+    }
+    gateway.end().await.unwrap();
+    let gateway = start(config(&["job", "web"], file, &down)).await;
+    gateway.end().await.unwrap();
+
+    let gateway = start(config(&["new", "web", "job"], file, &address)).await;
+    loki.until_lines(2).await;
+    gateway.end().await.unwrap();
+    for (name, _) in ports {
+        let lines = loki.stream(name, "{a=\"b\"}").into_iter();
+        assert_eq!(Vec::from_iter(lines.map(|(_, line, _)| line)), [name]);
     }
 }
 

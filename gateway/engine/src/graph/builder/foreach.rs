@@ -13,7 +13,10 @@ use syntax::{
 };
 use tokio::time::Instant;
 
-use super::{DEPTH_MAX, GraphBuilder, TemplateSelection};
+use super::{
+    DEPTH_MAX, GraphBuilder, TargetIds, TemplateSelection,
+    target_ids::{has_stored_data, identifying_labels, target_labels},
+};
 use crate::graph::{
     module::{
         CustomComponentCatalogue, LocatedBlock, ModuleScope, Names, ScopeKind, collect_blocks, join,
@@ -127,10 +130,17 @@ impl GraphBuilder<'_> {
         };
 
         let mut retained = None;
+        let mut target_ids = TargetIds::default();
         match arguments {
             Some(arguments) => {
-                let mut items =
-                    identify_items(&arguments, &self.settings.library, selection.reads_logs);
+                target_ids = match self.choose_target_ids(&node, &selection, &arguments) {
+                    Ok(target_ids) => target_ids,
+                    Err(error) => {
+                        let message = format!("failed to save the IDs of the items: {error}");
+                        return self.diagnostics.push(node.error(message));
+                    }
+                };
+                let mut items = identify_items(&arguments, &self.settings.library, &target_ids);
                 if self.needs_pending_node(&node) {
                     let missing =
                         self.retain_items(&node, arguments, &items)
@@ -150,7 +160,52 @@ impl GraphBuilder<'_> {
         }
         node.retained = retained;
         node.selection = selection;
+        node.target_ids = target_ids;
         self.add_value_node(node, Value::Object(values));
+    }
+
+    fn choose_target_ids(
+        &self,
+        node: &PlannedNode,
+        selection: &TemplateSelection,
+        arguments: &Arguments,
+    ) -> Result<TargetIds, wal::Error> {
+        if !selection.reads_logs {
+            return Ok(TargetIds::Numbered);
+        }
+        // Members shard targets by component ID, so their IDs must not depend on their disks.
+        let live = self
+            .live
+            .filter(|live| !(selection.has_clustering && live.services.cluster().is_clustered()));
+        let Some((live, wal)) = live.and_then(|live| Some((live, live.services.opened_wal()?)))
+        else {
+            return Ok(TargetIds::labelled());
+        };
+        if let Some(running) = live.running.get(&node.id)
+            && matches!(running.planned.target_ids, TargetIds::Labelled(_))
+        {
+            return Ok(running.planned.target_ids.clone());
+        }
+
+        let is_target = |item: &Value| target_labels(item, &arguments.id).is_some();
+        let Some(target) = arguments.collection.iter().find(|item| is_target(item)) else {
+            return Ok(TargetIds::Numbered);
+        };
+        if let Some(saved) = TargetIds::load(wal, &node.id) {
+            return Ok(saved);
+        }
+        let library = &self.settings.library;
+        let key = item_fingerprint(target, false, library);
+        if !has_stored_data(wal, &format!("{}/foreach_{key}_", node.id)) {
+            return Ok(TargetIds::labelled());
+        }
+        // Only the complete list shows which number belongs to which target.
+        if self.needs_pending_node(node) {
+            return Ok(TargetIds::Numbered);
+        }
+        let items = identify_items(arguments, library, &TargetIds::labelled());
+        let targets = items.iter().filter(|(_, item)| is_target(item));
+        TargetIds::save(wal, &node.id, targets.map(|(id, _)| &**id))
     }
 
     /// Returns the running items that are not `listed`, but stay while discovery is pending.
@@ -167,8 +222,8 @@ impl GraphBuilder<'_> {
         }
         let attributes = running.exports.as_object()?;
         arguments.collection = syntax::FromValue::from_value(attributes.get("collection")?).ok()?;
-        let reads_logs = running.planned.selection.reads_logs;
-        let previous = identify_items(&arguments, &self.settings.library, reads_logs);
+        let target_ids = &running.planned.target_ids;
+        let previous = identify_items(&arguments, &self.settings.library, target_ids);
         let mut retained = running
             .planned
             .retained
@@ -247,24 +302,31 @@ fn template_text(node: &PlannedNode) -> Option<&str> {
 }
 
 /// Pairs each item with the name of its scope. Items with the same identifier are numbered.
-///
-/// All targets have the same identifier, which the names of stored queues depend on. If the template
-/// `reads_logs`, their labels are used, so that a log never moves to the stages of another item.
 fn identify_items(
     arguments: &Arguments,
     library: &Library,
-    reads_logs: bool,
+    target_ids: &TargetIds,
 ) -> Vec<(Arc<str>, Value)> {
+    let mut labels = match target_ids {
+        TargetIds::Numbered => Vec::new(),
+        TargetIds::Labelled(_) => identifying_labels(&arguments.collection, &arguments.id),
+    }
+    .into_iter();
     let mut occurrences: HashMap<String, usize> = HashMap::new();
     let items = arguments.collection.iter().map(|item| {
         let field = item.as_object().filter(|_| !arguments.id.is_empty());
         let field = field.and_then(|object| object.get(&arguments.id).cloned());
-        let labels = || item.as_object().filter(|_| reads_logs).map(Value::Object);
-        let identity = field.or_else(labels).unwrap_or_else(|| item.clone());
+        let labels = labels.next().flatten().map(Value::Object);
+        let identity = field.or(labels).unwrap_or_else(|| item.clone());
         let key = item_fingerprint(&identity, arguments.hash_string_id, library);
         let count = occurrences.entry(key.clone()).or_default();
         *count += 1;
-        (format!("foreach_{key}_{count}").into(), item.clone())
+        let mut id = format!("foreach_{key}_{count}");
+        if let Some(number) = target_ids.number_of(&id) {
+            let key = item_fingerprint(item, false, library);
+            id = format!("foreach_{key}_{number}");
+        }
+        (id.into(), item.clone())
     });
     items.collect()
 }
@@ -349,13 +411,13 @@ mod tests {
                 vec![&format!("foreach_{abc_hash}_1")],
             ),
         ] {
-            let items = identify_items(&arguments, &library, false);
+            let items = identify_items(&arguments, &library, &TargetIds::Numbered);
             let items: Vec<&str> = items.iter().map(|(id, _)| &**id).collect();
             assert_eq!(items, expected);
         }
 
         let whole = arguments(vec![named("x"), named("y")], "other", false);
-        let items = identify_items(&whole, &library, false);
+        let items = identify_items(&whole, &library, &TargetIds::Numbered);
         assert_eq!(items[0].0.len(), "foreach__1".len() + 64);
         assert_ne!(items[0].0, items[1].0);
     }

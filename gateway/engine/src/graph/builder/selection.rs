@@ -22,6 +22,8 @@ pub(in crate::graph) struct TemplateSelection {
     hashes: Arc<BTreeSet<u64>>,
     /// Whether the template has a log reader.
     pub(super) reads_logs: bool,
+    /// Whether a component in the template has a `clustering` block.
+    pub(super) has_clustering: bool,
 }
 
 impl TemplateSelection {
@@ -36,11 +38,13 @@ impl TemplateSelection {
             hashes: BTreeSet::new(),
             declares: Vec::new(),
             reads_logs: false,
+            has_clustering: false,
         };
         collector.add_body(catalogue, source, template);
         Self {
             hashes: Arc::new(collector.hashes),
             reads_logs: collector.reads_logs,
+            has_clustering: collector.has_clustering,
         }
     }
 
@@ -56,6 +60,7 @@ struct SelectionCollector<'a> {
     /// The custom components that have been visited.
     declares: Vec<Arc<Block>>,
     reads_logs: bool,
+    has_clustering: bool,
 }
 
 impl SelectionCollector<'_> {
@@ -76,6 +81,10 @@ impl SelectionCollector<'_> {
         source: &SourceFile,
         block: &Block,
     ) {
+        self.has_clustering |= block
+            .body
+            .blocks()
+            .any(|inner| inner.name.dotted() == "clustering");
         let mut text = block.id();
         match self.registry.definition(&block.name.dotted()) {
             Some(definition) if definition.exports_targets() => text += source.slice(block.span),
