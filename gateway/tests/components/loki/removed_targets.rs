@@ -478,6 +478,17 @@ async fn numbered_targets_keep_their_queues_when_labels_identify_them() {
 
 #[tokio::test]
 async fn lines_never_skip_the_stages_that_come_and_go_with_their_target() {
+    assert_lines_are_masked_across_reloads("").await;
+}
+
+#[tokio::test]
+async fn queued_lines_never_skip_the_stages_that_come_and_go_with_their_target() {
+    let join = "stage.multiline {\n firstline = \"^secret\"\n max_wait_time = \"200ms\"\n}";
+    assert_lines_are_masked_across_reloads(join).await;
+}
+
+/// Adds and removes a target together with its mask, which follows `first_stage`.
+async fn assert_lines_are_masked_across_reloads(first_stage: &str) {
     let (loki, address) = Loki::start().await;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pay.txt");
@@ -495,6 +506,7 @@ async fn lines_never_skip_the_stages_that_come_and_go_with_their_target() {
                 file_watch {{ min_poll_frequency = "1ms" }}
             }}
             loki.process "all" {{
+                {first_stage}
                 {stage}
                 forward_to = [loki.write.out.receiver]
             }}
