@@ -31,7 +31,11 @@ use self::{
     patience::ParkedPatience,
     stream_marks::{StreamMark, StreamMarks},
 };
-use super::{RetryCause, payload_format::PayloadFormat, record};
+use super::{
+    RetryCause,
+    payload_format::PayloadFormat,
+    record::{self, StoredRecord},
+};
 use crate::batch::QueueLocation;
 
 /// The first level. Its queue exists whenever a deeper or a waiting one does, so one lookup finds them.
@@ -274,15 +278,18 @@ impl ParkedQueues {
             {
                 let (records, next) = queue.peek_with_positions(from, INDEX_CHUNK_BYTES)?;
                 for (position, record) in records {
-                    let is_refused = location == LIMITED_PARKED
-                        && self.format.signal() == Signal::Logs
-                        && self.with_level(location, |level| position < level.end_at_open)
-                            == Some(true);
-                    if is_refused {
-                        self.marks
-                            .mark(self.read_origins(&record, true), StreamMark::Refused);
+                    // An unreadable record holds no origins; it will not be sent.
+                    let Ok(stored) = record::decode(&record) else {
+                        continue;
+                    };
+                    if self.with_level(location, |level| position < level.end_at_open) == Some(true)
+                    {
+                        self.restore_marks(location, &stored);
                     }
-                    let origins = self.read_origins(&record, false);
+                    if stored.is_passable {
+                        continue;
+                    }
+                    let origins = self.read_origins(&stored);
                     let record_end = wal::Position::from_sequence(position.sequence() + 1);
                     self.with_level(location, |level| level.add_origins(origins, record_end));
                 }
@@ -294,13 +301,20 @@ impl ParkedQueues {
         Ok(())
     }
 
-    /// The origins of a record, if it `is_passable` or not as requested. An unreadable record has none; it
-    /// will not be sent.
-    fn read_origins(&self, record: &wal::Record, is_passable: bool) -> Vec<u64> {
-        let stored = record::decode(record).ok();
-        let stored = stored.filter(|stored| stored.is_passable == is_passable);
+    /// Marks the streams of a record that an earlier run has parked for one of Loki's limits.
+    fn restore_marks(&self, location: QueueLocation, stored: &StoredRecord) {
+        if stored.is_throttled {
+            self.marks
+                .mark(self.read_origins(stored), StreamMark::Throttled);
+        } else if location == LIMITED_PARKED && self.format.signal() == Signal::Logs {
+            self.marks.suspect(self.read_origins(stored));
+        }
+    }
+
+    fn read_origins(&self, stored: &StoredRecord) -> Vec<u64> {
         let runs = stored
-            .and_then(|stored| Some(self.format.runs(&stored.metadata, &stored.plain().ok()?)));
+            .plain()
+            .map(|body| self.format.runs(&stored.metadata, &body));
         runs.iter()
             .flatten()
             .map(|run| self.format.order_key(run.identity))

@@ -57,6 +57,9 @@ pub(super) struct RecordAttributes {
     /// For a replayed dead letter, the items that the backend stored the first time.
     #[prost(uint64, tag = "8")]
     pub(super) stored_before: u64,
+    /// Whether the record is parked, and has streams that Loki has named as over their rate limit.
+    #[prost(bool, tag = "9")]
+    is_throttled: bool,
     /// The [barrier](crate::cluster::ClockPosition) of a handed-off or moved record, in Unix milliseconds.
     #[prost(uint64, tag = "15")]
     barrier: u64,
@@ -120,6 +123,8 @@ pub(crate) struct StoredRecord {
     pub(super) source_batch_items: u32,
     pub(super) own: bool,
     pub(super) is_passable: bool,
+    /// Whether it has streams that Loki has named as over their rate limit.
+    pub(super) is_throttled: bool,
     pub(super) stored_before: u64,
     pub(super) stamp: OrderStamp,
     log_origin: bytes::Bytes,
@@ -171,6 +176,7 @@ impl RecordAttributes {
             letter: None,
             own: false,
             is_passable: false,
+            is_throttled: false,
             stored_before: 0,
             barrier: 0,
             stamp: None,
@@ -312,6 +318,7 @@ pub(super) fn stored(
         own: attributes.own,
         source_batch_items: attributes.source_batch_items,
         is_passable: attributes.is_passable,
+        is_throttled: attributes.is_throttled,
         stored_before: attributes.stored_before,
         stamp: attributes.stamp.unwrap_or_default(),
         log_origin: attributes.log_origin,
@@ -359,9 +366,11 @@ impl StoredRecord {
         frame: &OtlpFrame,
         items: u64,
         is_passable: bool,
+        is_throttled: bool,
     ) -> wal::Record {
         let attributes = RecordAttributes {
             is_passable,
+            is_throttled,
             own: self.own,
             source_batch_items: self.source_batch_items,
             stamp: Some(self.stamp).filter(|stamp| stamp.writer != 0),

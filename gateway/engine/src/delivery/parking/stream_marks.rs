@@ -21,7 +21,7 @@ const BURST: Duration = Duration::from_secs(5);
 /// At this many marks, the older half is forgotten. A stream that ends before it succeeds leaves its mark.
 const MARKS_MAX: usize = 1 << 16;
 
-/// Why a stream travels alone.
+/// Why the response to a shared request cannot be trusted for a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::delivery) enum StreamMark {
     /// It is being sent faster than Loki's default limit.
@@ -30,6 +30,9 @@ pub(in crate::delivery) enum StreamMark {
     Throttled,
     /// Loki has named it as over the limit on streams.
     Refused,
+    /// It was parked for that limit without being named, so it may be valid. Its new lines share requests,
+    /// which delays nothing, and are parked as well. Loki discards the duplicates.
+    Suspected,
 }
 
 /// The marked streams of one tenant, by their origin. It allocates nothing until it is used.
@@ -128,6 +131,16 @@ impl StreamMarks {
         }
     }
 
+    /// Marks those of these streams as suspected that Loki has not refused.
+    pub(in crate::delivery) fn suspect(&self, streams: impl IntoIterator<Item = u64>) {
+        let mut state = self.state();
+        for stream in streams {
+            if !matches!(state.marks.get(&stream), Some((StreamMark::Refused, _))) {
+                state.mark(stream, StreamMark::Suspected);
+            }
+        }
+    }
+
     /// Records a request of this size, and marks its fast streams. `stream_sizes` is called only if all
     /// streams together are fast, so a quiet tenant's requests are not read.
     pub(in crate::delivery) fn record_sent(
@@ -165,8 +178,10 @@ impl StreamMarks {
     pub(in crate::delivery) fn record_delivered(&self, stream: u64) {
         let mut state = self.state();
         match state.marks.get(&stream) {
-            // The stream now exists. Its parked lines travel alone because of their queue.
-            Some((StreamMark::Refused, _)) => _ = state.marks.remove(&stream),
+            // The stream now exists, so the limit on streams no longer concerns it.
+            Some((StreamMark::Refused | StreamMark::Suspected, _)) => {
+                _ = state.marks.remove(&stream)
+            }
             Some(_) => _ = state.delivered.insert(stream),
             None => {}
         }

@@ -4,6 +4,8 @@
 
 use std::collections::HashSet;
 
+use protos::Signal;
+
 use super::{
     halving::SecondHalf,
     progress::{ParkScope, RequestProgress},
@@ -15,6 +17,9 @@ use crate::delivery::{
     consumer::{failure::retryable::RetryableFailure, window::merged_request::MergedRequest},
     parking::LIMITED_PARKED,
 };
+
+/// The consecutive failures after which the search for the streams that Loki refuses ends.
+const LIMITED_FAILURES_MAX: u32 = 8;
 
 impl RequestSender {
     /// Halves a failed sub-request, or else marks it for parking. It `is_itemized` if the backend
@@ -35,7 +40,11 @@ impl RequestSender {
         // Lines of a throttled stream may succeed one by one, but must stay in order.
         let was_passed = failure.cause != RetryCause::Throttled && self.health.was_passed(&origins);
 
-        if !is_itemized && self.health.may_continue_search() {
+        // Loki has stored the valid streams already, so a longer search would only delay newer lines.
+        let is_settled = matches!(failure.cause, RetryCause::Limited(_))
+            && format.signal() == Signal::Logs
+            && self.health.failures() > LIMITED_FAILURES_MAX;
+        if !is_itemized && !is_settled && self.health.may_continue_search() {
             let by_item = || {
                 let may_pass = was_passed && !format.has_series();
                 SecondHalf::by_key(items, |item| item).filter(|_| may_pass)
@@ -63,6 +72,9 @@ impl RequestSender {
             _ if is_about_items => ParkScope::Items,
             _ => ParkScope::Origins,
         };
+        if scope == ParkScope::OverLimit && format.signal() == Signal::Logs {
+            self.slot.pair.parked.marks.suspect(origins.iter().copied());
+        }
         self.health.record_parked();
         progress.park_cause = Some(failure);
         progress.park(sub, scope);

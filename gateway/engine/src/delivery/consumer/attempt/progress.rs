@@ -45,6 +45,8 @@ pub(crate) struct RequestProgress {
     pub(crate) held_streams: Vec<u64>,
     /// Whether only such streams are left, so that it waits without having failed.
     pub(crate) is_deferred: bool,
+    /// The streams that Loki might have been refusing when they were sent. They are parked as well.
+    pub(super) suspected_streams: HashSet<u64>,
     /// When the first attempt was made.
     pub(crate) since: Option<Instant>,
     /// Whether any attempt may have stored something.

@@ -8,6 +8,7 @@ use super::{
     itemized,
     progress::RequestProgress,
     request_sender::RequestSender,
+    separation::park_suspected,
     sub_request::{SendState, SubRequest},
 };
 use crate::delivery::{
@@ -65,6 +66,16 @@ impl RequestSender {
             self.record_accepted(progress, sub.has_failed);
         }
         let is_named = self.update_marks(&response.verdict, request, progress, &sub);
+        if park_suspected(&response.verdict, progress, &mut sub) {
+            if sub.items() == 0 {
+                return Ok(());
+            }
+            // The error may have concerned one of those streams.
+            if response.verdict.retry_cause().is_some() {
+                progress.put_back(sub);
+                return Ok(());
+            }
+        }
         self.reinterpret(&mut response.verdict, request, progress, &sub);
         let failure = self.describe_failure(&response, is_itemized, &mut sub);
         if is_named && !self.slot.location.is_parked() {

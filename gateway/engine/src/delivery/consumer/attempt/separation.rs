@@ -12,7 +12,7 @@ use super::{
 };
 use crate::delivery::{
     DeliveryVerdict, PayloadFormat, RetryCause,
-    bisect::named_stream::find_named_origins,
+    bisect::{item_order::ItemOrder, named_stream::find_named_origins},
     classify::loki::is_loki_error,
     consumer::window::merged_request::MergedRequest,
     parking::{LIMITED_PARKED, stream_marks::StreamMark},
@@ -44,11 +44,6 @@ impl RequestSender {
     /// are marked for parking instead, where their requests delay no other stream.
     pub(crate) fn separate_streams(&self, request: &MergedRequest, progress: &mut RequestProgress) {
         let marks = &self.slot.pair.parked.marks;
-        // Any stream in this queue may be over the limit, whether or not Loki has named it.
-        if self.slot.location == LIMITED_PARKED && self.payload_format.signal() == Signal::Logs {
-            request.ensure_order(progress);
-            return progress.separate_origins(|_| true);
-        }
         if marks.revision().is_none() {
             return;
         }
@@ -60,7 +55,7 @@ impl RequestSender {
             .unwrap_or_else(|| request.item_order().into());
         let mut streams: Vec<u64> = order.origins(&(0..request.items())).collect();
         streams.dedup();
-        let marked = marks.find(streams.into_iter());
+        let mut marked = marks.find(streams.into_iter());
         if marked.is_empty() {
             return;
         }
@@ -76,6 +71,12 @@ impl RequestSender {
                     progress.park(part, scope);
                 }
             }
+        }
+        if self.slot.location.depth() < LIMITED_PARKED.depth() {
+            let suspected = marked.extract_if(|_, mark| *mark == StreamMark::Suspected);
+            progress
+                .suspected_streams
+                .extend(suspected.map(|(stream, _)| stream));
         }
         progress.separate_origins(|stream| marked.contains_key(&stream));
     }
@@ -129,4 +130,28 @@ impl RequestSender {
         marks.mark(named, mark);
         is_named
     }
+}
+
+/// Removes the suspected streams from a shared sub-request that Loki has processed, and marks them for
+/// parking, because the response does not show their outcome. Returns whether there were any.
+pub(super) fn park_suspected(
+    verdict: &DeliveryVerdict,
+    progress: &mut RequestProgress,
+    sub: &mut SubRequest,
+) -> bool {
+    let is_processed =
+        verdict.reached_storage() || verdict.retry_cause().is_some_and(RetryCause::is_partial);
+    let is_shared = |order: &ItemOrder| order.only_origin(&sub.range).is_none();
+    if progress.suspected_streams.is_empty()
+        || !is_processed
+        || !progress.order.as_deref().is_some_and(is_shared)
+    {
+        return false;
+    }
+    let suspected = std::mem::take(&mut progress.suspected_streams);
+    let part = progress.split_off(sub, |_, stream| suspected.contains(&stream));
+    progress.suspected_streams = suspected;
+    let Some(part) = part else { return false };
+    progress.park(part, ParkScope::OverLimit);
+    true
 }

@@ -115,6 +115,11 @@ impl BackendHealth {
         evidence.is_some_and(|evidence| !evidence.passed_origins.is_disjoint(origins))
     }
 
+    /// The failures since the backend last accepted a request.
+    pub(crate) fn failures(&self) -> u32 {
+        self.0.lock().failures
+    }
+
     /// Whether the search for failing data has found valid data recently enough to continue.
     pub(crate) fn may_continue_search(&self) -> bool {
         self.0.lock().failures < OUTAGE_FAILURES

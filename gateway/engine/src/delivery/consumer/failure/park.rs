@@ -15,7 +15,7 @@ use crate::{
             attempt::progress::{ParkScope, RequestProgress},
             window::merged_request::{MergedRequest, items_within},
         },
-        parking::{FIRST_PARKED, LIMITED_PARKED},
+        parking::{FIRST_PARKED, LIMITED_PARKED, stream_marks::StreamMark},
     },
 };
 
@@ -211,6 +211,10 @@ impl QueueConsumer {
                 parked.delay(*location, delay);
             }
 
+            let is_throttled = parked.marks.revision().is_some() && {
+                let marks = parked.marks.find(items.iter().map(origin_of));
+                marks.values().any(|mark| *mark == StreamMark::Throttled)
+            };
             items.sort_unstable();
             for (record, span) in request.spans() {
                 let items = items_within(items, &span);
@@ -218,7 +222,12 @@ impl QueueConsumer {
                     let frame = request.frame_with(items, record.frame.codec).await?;
                     appends.push(wal::Append {
                         queues: (&queue).into(),
-                        record: record.encode_part(&frame, items.len() as u64, is_passable),
+                        record: record.encode_part(
+                            &frame,
+                            items.len() as u64,
+                            is_passable,
+                            is_throttled,
+                        ),
                     });
                 }
             }

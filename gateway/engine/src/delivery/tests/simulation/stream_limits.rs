@@ -122,6 +122,66 @@ fn refused_stream_is_never_counted_as_delivered() {
 }
 
 #[test]
+fn streams_that_are_refused_together_lose_no_line_and_delay_no_other() {
+    clock::run(async {
+        let (mut gateway, backend) = start(BackendProtocol::Loki, AT_STREAM_LIMIT, false);
+        gateway.submit(0, 10..1010, |_| false).await;
+        for _ in 0..3 {
+            let submitted = Instant::now();
+            let ids = gateway
+                .submit(0, (10..1010).chain([0]), |_| false)
+                .await
+                .unwrap();
+            sleep(5 * SECOND).await;
+            assert!(backend.state().stored[&ids[1000]] - submitted < 2 * SECOND);
+        }
+        assert_eq!(gateway.totals(0).delivered, 3);
+
+        backend.state().series_max = None;
+        let before = backend.state().requests.len();
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0), [].into());
+        // Each stream needs one request of its own, and is merged afterwards.
+        let requests = backend.state().requests.len() - before;
+        assert!(requests < 2000, "{requests} requests");
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn throttled_streams_travel_alone_after_a_restart() {
+    clock::run(async {
+        let behaviour = BackendBehaviour {
+            on_poison: FailureMode::StreamThrottled,
+            ..MIMIR
+        };
+        let (mut gateway, backend) = start(BackendProtocol::Loki, behaviour, true);
+        for series in [&[1][..], &[2], &[1, 2], &[2, 1]] {
+            gateway.submit(0, series.iter().copied(), |_| true).await;
+            sleep(SECOND).await;
+        }
+        gateway.stop_components().await;
+        backend.repair();
+        backend.state().requests.clear();
+        gateway.restart(false);
+        drain(&gateway).await;
+
+        {
+            let state = backend.state();
+            let stream = |id: &u32| state.items[*id as usize].series;
+            for (_, ids, _) in &state.requests {
+                assert!(
+                    ids.iter().all(|id| stream(id) == stream(&ids[0])),
+                    "{ids:?}"
+                );
+            }
+            assert_eq!(state.stored.len(), 6);
+        }
+        gateway.stop().await;
+    });
+}
+
+#[test]
 fn thousand_refused_streams_delay_no_other() {
     clock::run(async {
         let (mut gateway, backend) = start(BackendProtocol::Loki, AT_STREAM_LIMIT, false);
