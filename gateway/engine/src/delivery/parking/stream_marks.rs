@@ -101,12 +101,12 @@ impl StreamMarks {
         state.map(|state| state.revision)
     }
 
-    /// The number of marked streams that the backend accepts.
-    pub(in crate::delivery) fn delivered_count(&self) -> usize {
+    /// Whether the backend accepts any of the marked streams.
+    pub(in crate::delivery) fn has_delivered(&self) -> bool {
         self.0
             .lock()
             .as_ref()
-            .map_or(0, |state| state.delivered.len())
+            .is_some_and(|state| !state.delivered.is_empty())
     }
 
     /// The marks of those of these streams that have one.

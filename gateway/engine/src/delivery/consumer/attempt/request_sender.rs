@@ -232,9 +232,16 @@ impl RequestSender {
         } else {
             request.frame_with(items, codec).await?
         };
-        let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
-        if progress.bytes_max.is_some_and(is_too_large) && sub.items() > 1 {
-            return Ok(Err(vec![sub.range.start + sub.items() / 2]));
+        let is_too_large = |bytes_max: &NonZeroU64| frame.plain_length > bytes_max.get();
+        if let Some(bytes_max) = progress.bytes_max.filter(is_too_large)
+            && sub.items() > 1
+        {
+            // Items differ in size, so the parts get a margin of a sixteenth.
+            let parts = (frame.plain_length + frame.plain_length / 16)
+                .div_ceil(bytes_max.get())
+                .min(sub.items());
+            let boundaries = (1..parts).map(|part| sub.range.start + sub.items() * part / parts);
+            return Ok(Err(boundaries.collect()));
         }
         body(Vec::new(), frame)
     }

@@ -51,7 +51,7 @@ impl QueueConsumer {
     /// a parked queue.
     pub(crate) fn unmark_recovered_streams(&self, request: &MergedRequest) {
         let parked = &self.slot.pair.parked;
-        if self.slot.location.is_parked() || parked.marks.delivered_count() == 0 {
+        if self.slot.location.is_parked() || !parked.marks.has_delivered() {
             return;
         }
         // Requests of the same streams are sent one at a time, while the next one is being filled.

@@ -32,8 +32,9 @@ const SMALL_QUEUE_AGE: Duration = Duration::from_secs(60);
 /// Smaller requests compress noticeably worse, which matters most on the slowest links.
 const ZSTD_MERGE_BYTES: u64 = 256 << 10;
 
-/// The most marked streams for which a request is enlarged. Each of them costs a pass over it.
-const SEPARATE_STREAMS_MAX: usize = 16;
+/// The parts for which a request is enlarged while streams travel alone. The other streams then cost one
+/// more round trip for this many.
+const SEPARATED_PARTS: usize = 16;
 
 /// The factor on the default concurrency for a link with high latency.
 const LONG_LINK_FACTOR: usize = 4;
@@ -144,14 +145,11 @@ impl QueueConsumer {
     /// The size up to which records are merged while streams travel alone. Their parts would otherwise be
     /// small, and the round trips would throttle the queue.
     pub(crate) fn separated_bytes_max(&self) -> u64 {
-        let streams = self
-            .slot
-            .pair
-            .parked
-            .marks
-            .delivered_count()
-            .min(SEPARATE_STREAMS_MAX);
-        self.divided_bytes_max(streams)
+        if self.slot.pair.parked.marks.has_delivered() {
+            self.divided_bytes_max(SEPARATED_PARTS)
+        } else {
+            0
+        }
     }
 
     /// The size of a merged request that is sent in this many parts.

@@ -74,20 +74,23 @@ fn fast_drain_of_one_stream_loses_no_line() {
 
 #[test]
 fn backend_without_a_stream_limit_is_not_throttled() {
-    run_cases("protocol", LOKI, async |protocol| {
+    // The number of fast streams, and the most requests. Merged with the quiet one, 80 MiB take 54.
+    let cases = LOKI
+        .into_iter()
+        .flat_map(|protocol| [(protocol, 1, 60), (protocol, 8, 100)]);
+    run_cases("case", cases, async |(protocol, streams, requests_max)| {
         let behaviour = BackendBehaviour {
             latency: Duration::from_millis(20),
             ..MIMIR
         };
         let (mut gateway, backend) = start(protocol, behaviour, true);
         backend.state().ingester.is_unlimited = true;
-        let bulky = Vec::from_iter((0..8).map(|stream| BULKY + 10 * stream));
+        let bulky = Vec::from_iter((0..8).map(|line| BULKY + 10 * (line % streams)));
         queue_backlog(&mut gateway, &backend, 160, &bulky).await;
         drain(&gateway).await;
 
-        // Merged, the 80 MiB take about 55 requests. Eight streams that travel alone would take 450.
         let requests = backend.state().requests.len();
-        assert!(requests <= 110, "{requests} requests");
+        assert!(requests <= requests_max, "{requests} requests");
         assert!(!gateway.has_parked(0));
         gateway.stop().await;
     });
