@@ -31,6 +31,8 @@ pub struct QueueSettings {
     pub consumers: usize,
     /// The name of the argument that sets it.
     pub consumers_argument: &'static str,
+    /// The name of the argument that limits the size of a request, if the exporter has one.
+    pub size_argument: Option<&'static str>,
     /// Whether a request blocks on a full queue instead of being refused immediately.
     pub block_on_overflow: bool,
     /// How records are batched unless an `otelcol.processor.batch` specifies it.
@@ -58,6 +60,7 @@ impl Default for QueueSettings {
             budget: QueueBudget::default(),
             consumers: 10,
             consumers_argument: "num_consumers",
+            size_argument: None,
             block_on_overflow: false,
             merging: None,
             catch_up: CatchUp::default(),

@@ -146,9 +146,7 @@ fn queues_at_limit(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
 }
 
 fn describe_limit(setting: &str) -> String {
-    format!(
-        "the backend accepts them, but the limit of requests in flight is reached; raise {setting}"
-    )
+    format!("the backend accepts them, but the queue is at its own limit; raise {setting}")
 }
 
 fn describe_data(account: &LedgerAccount) -> String {
@@ -276,7 +274,7 @@ mod tests {
             Vec::from_iter(problems.iter().map(ToString::to_string)),
             [
                 "loki.write.a: logs are falling behind (7 items queued): the backend accepts them, \
-                 but the limit of requests in flight is reached; raise min_shards"
+                 but the queue is at its own limit; raise min_shards"
             ]
         );
     }

@@ -189,6 +189,7 @@ impl EndpointBlock {
                 size,
                 consumers: usize::try_from(queue.min_shards.max(1)).unwrap_or(1),
                 consumers_argument: "min_shards",
+                size_argument: Some("batch_size"),
                 block_on_overflow: queue.block_on_overflow,
                 merging: Some(MergeSettings {
                     items: u64::MAX,

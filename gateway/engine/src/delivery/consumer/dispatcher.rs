@@ -213,17 +213,24 @@ impl<'a> RequestDispatcher<'a> {
     /// The setting that keeps another request from starting, if it is not the backend's behaviour.
     fn reached_limit(&self) -> Option<&'static str> {
         let QueueConsumer {
-            sender, settings, ..
+            sender,
+            settings,
+            slot,
+            ..
         } = &**self.consumer;
-        if !self.has_memory() {
-            Some("--memory.budget")
-        } else if !sender.permits.is_exhausted() {
+        // Parked and waiting data is old for another reason.
+        if slot.location.is_bypassed() {
             None
-        } else if sender.limit.is_extended() {
+        } else if !self.has_memory() {
+            Some("--memory.budget")
+        } else if sender.limit.is_extensible() {
             let is_exhausted = sender.permits.is_extension_exhausted(self.expected_bytes());
             is_exhausted.then_some("--memory.budget or the open-file limit, or add nodes")
-        } else {
+        } else if sender.permits.is_exhausted() {
             Some(settings.consumers_argument)
+        } else {
+            // Requests with the same series or streams are sent one at a time, so only larger ones help.
+            settings.size_argument.filter(|_| self.builder.is_blocked)
         }
     }
 

@@ -283,23 +283,32 @@ impl<'a> ConsumerSupervisor<'a> {
         running.update_charge();
 
         let key = &pair_key.1;
-        let limit = self.limits.entry(key.clone()).or_insert_with(|| {
-            let services = sender.ctx.services();
-            let ceiling = self.settings.consumers;
-            let mut limit = if services.ledger().tenant_label(&key.tenant) == key.tenant {
-                AdaptiveConcurrency::with_metric(services.metrics(), &sender.name(), key, ceiling)
-            } else {
-                AdaptiveConcurrency::without_metric(ceiling)
-            };
+        let ceiling = self.settings.consumers;
+        let share = |mut limit: AdaptiveConcurrency| {
             // Another value was chosen on purpose, and stays a limit.
             if key.signal == Signal::Profiles && ceiling == QueueSettings::default().consumers {
                 limit.allow_extension();
             }
             Arc::new(limit)
+        };
+        let limit = self.limits.entry(key.clone()).or_insert_with(|| {
+            let services = sender.ctx.services();
+            share(
+                if services.ledger().tenant_label(&key.tenant) == key.tenant {
+                    AdaptiveConcurrency::with_metric(
+                        services.metrics(),
+                        &sender.name(),
+                        key,
+                        ceiling,
+                    )
+                } else {
+                    AdaptiveConcurrency::without_metric(ceiling)
+                },
+            )
         });
         // The failures of parked data must not lower the concurrency of other data.
         let limit = if location.is_bypassed() {
-            &Arc::new(AdaptiveConcurrency::without_metric(self.settings.consumers))
+            &share(AdaptiveConcurrency::without_metric(ceiling))
         } else {
             &*limit
         };

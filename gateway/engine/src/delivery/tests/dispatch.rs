@@ -527,12 +527,14 @@ fn queue_reports_its_limit_only_if_that_alone_makes_it_fall_behind() {
         let every_tenth = Vec::from_iter((0..2000).step_by(10));
         for (origins, age_step, failures, expected) in [
             (20, 0, &[][..], Some("num_consumers")),
-            (1, 0, &[], None),
+            (1, 0, &[], Some("max_samples_per_send")),
             (20, 1, &[], None),
             (20, 0, &every_tenth, None),
         ] {
             let format = PayloadFormat::Prometheus;
-            let fixture = DispatchFixture::start(format, batching(4, 1), failures);
+            let mut settings = batching(4, 1);
+            settings.queue.as_mut().unwrap().size_argument = Some("max_samples_per_send");
+            let fixture = DispatchFixture::start(format, settings, failures);
             let oldest = SystemTime::now() - 3600 * SECOND;
             let appends = (0..1000).map(|item| {
                 let mut append = fixture.to_append(0, encode_item(format, item % origins, item), 1);

@@ -216,6 +216,7 @@ impl SendingQueue {
             },
             consumers: usize::try_from(self.num_consumers).unwrap_or(usize::MAX),
             consumers_argument: "num_consumers",
+            size_argument: self.batch.as_ref().map(|_| "max_size"),
             block_on_overflow: self.blocks_on_overflow(),
             merging: self.batch.as_ref().map(QueueBatch::merging),
             request_bytes_max: self

@@ -407,6 +407,7 @@ impl QueueConfig {
             size: QueueSize::Unbounded,
             consumers: usize::try_from(self.max_shards).unwrap_or(usize::MAX),
             consumers_argument: "max_shards",
+            size_argument: Some("max_samples_per_send"),
             block_on_overflow: false,
             merging: Some(MergeSettings {
                 items: self.max_samples_per_send,

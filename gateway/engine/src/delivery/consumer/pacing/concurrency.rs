@@ -170,6 +170,10 @@ impl AdaptiveConcurrency {
         self.state.get_mut().extension = Some(WindowExtension::new(self.ceiling));
     }
 
+    pub(crate) fn is_extensible(&self) -> bool {
+        self.state.lock().extension.is_some()
+    }
+
     /// Whether the queue may use requests beyond the ceiling: it is allowed to, and the backend has
     /// responded without a sign of overload.
     pub(crate) fn is_extended(&self) -> bool {

@@ -69,7 +69,7 @@ pub(crate) struct RequestBuilder<'a> {
     /// Whether the next request was complete before it was dropped from memory.
     is_rereading: bool,
     /// Whether a complete request waits for an earlier one.
-    is_blocked: bool,
+    pub(crate) is_blocked: bool,
     /// How long the last response took, and how many requests started in that time, including its own.
     pub(crate) latency: Duration,
     pub(crate) overlap: u64,
