@@ -45,12 +45,15 @@ async fn pending_discovery_passes_through_concat_relabeling_and_modules() {
     is_up.store(true, Ordering::Relaxed);
     eventually(async || updates("pending") == [(1, true), (1, false)]).await;
 
-    // An edited component keeps its result, but a renamed one starts without any.
-    is_up.store(false, Ordering::Relaxed);
-    graph.load(&config.replace("20ms", "30ms")).await;
-    assert_eq!(updates("pending").len(), 2);
-    graph.load(&config.replace("first", "second")).await;
-    assert_eq!(updates("pending")[2..], [(1, true)]);
+    // New arguments may select other targets, so an edited component is pending, as a renamed one is.
+    for (old, new) in [("20ms", "30ms"), ("first", "second")] {
+        let earlier = updates("pending").len();
+        is_up.store(false, Ordering::Relaxed);
+        graph.load(&config.replace(old, new)).await;
+        assert_eq!(updates("pending")[earlier..], [(1, true)]);
+        is_up.store(true, Ordering::Relaxed);
+        eventually(async || updates("pending")[earlier..] == [(1, true), (1, false)]).await;
+    }
     assert_eq!(updates("independent"), [(0, false)]);
 }
 
