@@ -3,13 +3,14 @@
 import itertools
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import remote_write
 import telemetry
@@ -34,6 +35,11 @@ class Backend(ThreadingHTTPServer):
         self.bodies: list[bytes] = []
         self.last_arrival = 0.0
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """A collector is killed at the end of its run, possibly with requests in flight."""
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
 
     def wait_until_quiet(self, seconds: float) -> None:
         started = time.monotonic()
