@@ -21,6 +21,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub use self::tolerance::{OutageTolerance, outage_tolerance, seconds_until_backpressure};
@@ -73,6 +74,7 @@ struct ServicesInner {
     scrape_connections: OnceLock<Arc<tokio::sync::Semaphore>>,
     queue_memory: QueueMemory,
     source_memory: MemoryBudget,
+    unread_log_bytes: Counter,
     state_budget: StateBudget,
     listeners: ListenerRegistry,
     admin_auth: AdminAuth,
@@ -128,6 +130,11 @@ impl Services {
             queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
             source_memory: MemoryBudget::new(plan.source_batches),
+            unread_log_bytes: metrics.single(
+                "corten_unread_log_bytes",
+                "Bytes of log files and container logs that were not forwarded because a configuration change stopped their reader",
+                Counter::default,
+            ),
             tenants,
             scrape_connections: OnceLock::new(),
             wal: OnceLock::new(),
@@ -386,6 +393,12 @@ impl Services {
     /// The registry behind `/metrics`.
     pub fn process_metrics(&self) -> &MetricsRegistry {
         &self.shared.metrics
+    }
+
+    /// The bytes that log readers left unread because the configuration changed. The counter belongs to
+    /// the process, because the metrics of a removed component disappear.
+    pub fn unread_log_bytes(&self) -> &Counter {
+        &self.shared.unread_log_bytes
     }
 
     /// The registry for a component's own metrics.

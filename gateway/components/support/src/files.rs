@@ -155,16 +155,6 @@ pub fn incomplete_logs_counter(ctx: &ComponentContext) -> Counter {
     )
 }
 
-/// The counter of the bytes that readers left unread because the configuration changed. It belongs to
-/// the process, because the metrics of a removed component disappear.
-pub fn unread_bytes_counter(ctx: &ComponentContext) -> Counter {
-    ctx.services().process_metrics().single(
-        "corten_unread_log_bytes",
-        "Bytes of log files and container logs that were not forwarded because a configuration change stopped their reader",
-        Counter::default,
-    )
-}
-
 /// The state shared by all files of a component.
 pub struct TailContext {
     pub positions: FilePositions,

@@ -9,11 +9,7 @@ use std::{sync::OnceLock, time::Duration};
 
 use engine::graph::{ComponentContext, ConfigRevision};
 use prometheus_client::metrics::counter::Counter;
-use support::{
-    clock,
-    files::{incomplete_logs_counter, unread_bytes_counter},
-    targets::ListVersion,
-};
+use support::{clock, files::incomplete_logs_counter, targets::ListVersion};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -128,7 +124,7 @@ impl UnreadCounters {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             incomplete_logs: incomplete_logs_counter(ctx),
-            unread_bytes: unread_bytes_counter(ctx),
+            unread_bytes: ctx.services().unread_log_bytes().clone(),
         }
     }
 

@@ -16,7 +16,6 @@ use super::{
     file_positions::{TailerKey, from_numbers},
     incomplete_logs_counter,
     open_file::OpenFile,
-    unread_bytes_counter,
 };
 use crate::source_output::SourceOutput;
 
@@ -51,7 +50,7 @@ impl FileCloser {
             // The component's reload state can own this, so it must not refer to any port.
             output: SourceOutput::to(ctx, Fanout::default()),
             incomplete_files: incomplete_logs_counter(ctx),
-            unread_bytes: unread_bytes_counter(ctx),
+            unread_bytes: ctx.services().unread_log_bytes().clone(),
             component: ctx.id().clone(),
             services: ctx.services().clone(),
         }
