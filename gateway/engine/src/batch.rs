@@ -8,6 +8,7 @@ mod budget;
 pub mod columns;
 mod consumer;
 mod effects;
+mod fifo_cache;
 pub mod index_cache;
 mod labels;
 pub(crate) mod log_times;
@@ -21,6 +22,7 @@ mod otlp_profiles;
 pub(crate) mod otlp_series;
 mod partition;
 mod pinned;
+pub(crate) mod plain_cache;
 mod prometheus;
 mod pyroscope;
 mod queue_key;
@@ -218,6 +220,14 @@ impl From<OtlpPayload> for Payload {
 }
 
 impl Payload {
+    /// See [`OtlpPayload::verbatim`].
+    pub(crate) fn verbatim_body(&self) -> Option<&bytes::Bytes> {
+        match self {
+            Self::Otlp(otlp) => otlp.verbatim_body(),
+            _ => None,
+        }
+    }
+
     /// The number of log records, data points, profiles or spans.
     pub fn items(&self) -> u64 {
         match self {

@@ -29,6 +29,7 @@ mod partitioning;
 mod payload_format;
 mod permits;
 mod record;
+mod record_compression;
 pub mod search;
 mod sender;
 mod settings;
@@ -58,7 +59,9 @@ pub use operations::{
 };
 pub use partitioning::{first_log_time, first_sample_time, partition_record};
 pub use payload_format::{PayloadFamily, PayloadFormat};
-pub use record::{RecordError, describe};
+pub use record::{RecordError, describe, plain_length_of};
+pub use record_compression::compress_records;
+pub(crate) use record_compression::is_compressible;
 pub use sender::QueueSender;
 pub(crate) use sender::{NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL};
 pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueSize, RetryPolicy};

@@ -7,7 +7,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use engine::{
     batch::{QueueKey, QueueLocation},
-    delivery::PayloadFamily,
+    delivery::{PayloadFamily, compress_records},
 };
 use kafka::{
     KafkaError, PartitionEnd, PartitionId,
@@ -403,7 +403,10 @@ impl TopicReader {
             }
         }
 
-        let records = self.topic.window.select(batches);
+        let mut records = self.topic.window.select(batches);
+        let cache_bytes = self.log.ctx.services().memory().plan().plain_bodies;
+        let copies = records.iter_mut().map(|(_, record)| record);
+        compress_records(copies.collect(), cache_bytes).await;
         let mut rest = &records[..];
         let mut batch_size = records.len();
         while !rest.is_empty() {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{QueueKey, Refusal, RefusalKind, Signal, StagedWrites, offload},
-    delivery::{PayloadFamily, partition_record},
+    delivery::{PayloadFamily, compress_records, partition_record},
 };
 use futures::future::join_all;
 use kafka::producer::{
@@ -150,7 +150,7 @@ impl KafkaLog {
         let family = group.family;
         let mut messages = Vec::new();
         for (key, _, record) in &group.records {
-            let parts = if key.signal == Signal::Metrics
+            let mut parts = if key.signal == Signal::Metrics
                 || family == PayloadFamily::Loki
                 || topic.feeds_sampler
                 || self.settings.splits_unordered
@@ -162,6 +162,10 @@ impl KafkaLog {
                     record.clone(),
                 )]
             };
+            // Kafka's own compression does better on uncompressed records.
+            if self.settings.compression == "none" {
+                compress_records(parts.iter_mut().map(|(_, part)| part).collect(), 0).await;
+            }
             for (partition, part) in parts {
                 messages.extend(encode_messages(family, key, &part, partition, layout)?);
             }

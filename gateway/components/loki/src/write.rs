@@ -20,7 +20,6 @@
 
 mod arguments;
 mod backend;
-mod compression;
 mod encode;
 mod metrics;
 mod overflow;
@@ -31,8 +30,8 @@ use backend::LokiBackend;
 use encode::PushEncoder;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, LokiPayload, OtlpFrame, QueueKey, Refusal, Signal,
-        StagedWrites, Tenant, TenantSource,
+        Batch, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal, StagedWrites,
+        Tenant, TenantSource,
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -41,7 +40,6 @@ use futures::future::try_join_all;
 use metrics::WriteMetrics;
 use tokio_util::sync::CancellationToken;
 
-use self::compression::{BatchArrivals, queue_frame};
 use super::{LogsReceiver, ReceiverExports};
 
 pub use arguments::Arguments;
@@ -53,7 +51,6 @@ pub struct Component {
     max_streams: usize,
     drain_timeout: Option<std::time::Duration>,
     endpoints: Vec<EndpointSender>,
-    arrivals: BatchArrivals,
 }
 
 /// An endpoint.
@@ -98,7 +95,6 @@ impl graph::Component for Component {
             external_labels: arguments.external_labels.into_iter().collect(),
             max_streams: usize::try_from(arguments.max_streams).unwrap_or(usize::MAX),
             endpoints,
-            arrivals: BatchArrivals::default(),
         })
     }
 
@@ -158,7 +154,6 @@ impl Consumer for Component {
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
             let mut encoded = BTreeMap::new();
-            let is_light_load = self.arrivals.record();
             let has_login = batch.context.metadata.has_tenant_from(TenantSource::Login)
                 && !batch.context.tenant.is_none();
             for endpoint in &self.endpoints {
@@ -168,22 +163,16 @@ impl Consumer for Component {
                     &endpoint.tenant
                 };
                 let key = (fallback.clone(), endpoint.batch_bytes);
-                let (bodies, frames) = match encoded.entry(key) {
+                let bodies = match encoded.entry(key) {
                     std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
                     std::collections::btree_map::Entry::Vacant(entry) => {
                         memory.reserve(
                             2 * encode::repeated_label_bytes(loki.streams(), endpoint.batch_bytes),
                         )?;
-                        let bodies = self.encode(loki, fallback, endpoint.batch_bytes);
-                        let frames: Vec<OtlpFrame> = bodies
-                            .requests
-                            .iter()
-                            .map(|(_, body, _)| queue_frame(body, is_light_load))
-                            .collect();
-                        entry.insert((bodies, frames))
+                        entry.insert(self.encode(loki, fallback, endpoint.batch_bytes))
                     }
                 };
-                endpoint.stage(bodies, frames, &mut staged).await?;
+                endpoint.stage(bodies, &mut staged).await?;
             }
             Ok(staged)
         })
@@ -221,15 +210,14 @@ impl EndpointSender {
     async fn stage(
         &self,
         encoded: &EncodedBatch,
-        frames: &[OtlpFrame],
         staged: &mut StagedWrites,
     ) -> Result<(), Refusal> {
-        for ((tenant, _, items), frame) in encoded.requests.iter().zip(frames) {
+        for (tenant, body, items) in &encoded.requests {
             let key = QueueKey {
                 signal: Signal::Logs,
                 tenant: tenant.clone(),
             };
-            staged.merge(self.sender.stage_frame(key, frame.clone(), *items).await?);
+            staged.merge(self.sender.stage_body(key, body.clone(), *items).await?);
         }
 
         for rejected in &encoded.rejected {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use protos::{LogRecord, loki};
 
-use super::{Codec, QueueKey, exporter_type};
+use super::{OtlpFrame, QueueKey, exporter_type};
 
 /// The attributes of a WAL record that its body is read with. `delivery::record` has all of them.
 #[derive(Message)]
@@ -19,12 +19,12 @@ struct BodyAttributes {
 
 fn read_body(stored: &wal::Record) -> Option<Bytes> {
     let attributes = BodyAttributes::decode(&*stored.attributes).ok()?;
-    match attributes.codec.parse().ok()? {
-        Codec::Identity => Some(stored.payload.clone()),
-        codec => codec
-            .decompress(&stored.payload, attributes.plain_length)
-            .ok(),
-    }
+    let frame = OtlpFrame {
+        codec: attributes.codec.parse().ok()?,
+        bytes: stored.payload.clone(),
+        plain_length: attributes.plain_length,
+    };
+    frame.plain().ok()
 }
 
 /// The timestamp of the oldest line in a record of this log queue, in Unix seconds. A record without

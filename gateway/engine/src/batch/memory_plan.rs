@@ -7,6 +7,9 @@ const BUDGET_MAX: u64 = 256 << 20;
 /// The largest response that discovery accepts must fit, even if the budget is small.
 const API_RESPONSES_MIN: u64 = 64 << 20;
 
+/// Enough for the request that is being merged, and the one that is being compressed.
+const PLAIN_BODIES_MAX: u64 = 4 << 20;
+
 const SCRAPE_BATCH_MAX: u64 = 1 << 20;
 const QUEUE_REQUESTS_MIN: u64 = 4 << 20;
 const LARGE_REQUESTS_MIN: u64 = 16 << 20;
@@ -86,6 +89,8 @@ pub struct MemoryPlan {
     /// The active series that all tenants track before they are charged as state.
     pub tenant_series: u64,
 
+    /// The uncompressed bodies of the newest records that were compressed for the WAL.
+    pub plain_bodies: u64,
     /// All open queues.
     pub open_queues: u64,
     /// One queue's requests in flight, and separately those that one destination has read ahead.
@@ -167,6 +172,7 @@ impl MemoryPlan {
             exposed_series: request_max / 4,
             tenant_series: budget / 4,
 
+            plain_bodies: (budget / 8).min(PLAIN_BODIES_MAX),
             open_queues: limit / 2,
             queue_requests: (budget / 8).max(QUEUE_REQUESTS_MIN),
             merged_requests: budget / 4,

@@ -10,8 +10,14 @@ const BYTES_MIN: usize = 128 << 10;
 
 /// Limits offloaded work to one task per CPU. More threads would not be faster, and each retains
 /// its own buffers.
-static PERMITS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, Into::into)));
+static PERMITS: LazyLock<Semaphore> = LazyLock::new(|| {
+    // A test's paused clock would advance while another test holds the permits.
+    Semaphore::new(if cfg!(test) {
+        Semaphore::MAX_PERMITS
+    } else {
+        available_parallelism().map_or(1, Into::into)
+    })
+});
 
 /// The size to pass to [`offload`] for work that is about as fast as copying or Snappy. Up to 1 MiB,
 /// it takes about a millisecond, and another CPU would first have to load the body into its cache.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protos::Signal;
 use tokio::sync::OnceCell;
 
-use super::{Codec, CodecError, offload};
+use super::{Codec, CodecError, offload, plain_cache};
 
 /// Smaller shards are stored uncompressed, because compression would save little.
 const COMPRESSED_SHARD_BYTES_MIN: usize = 2 << 10;
@@ -29,14 +29,21 @@ pub struct OtlpFrame {
 }
 
 impl OtlpFrame {
+    /// The uncompressed body.
+    pub(crate) fn plain(&self) -> Result<Bytes, CodecError> {
+        if self.codec == Codec::Identity {
+            return Ok(self.bytes.clone());
+        }
+        match plain_cache::get(self) {
+            Some(plain) => Ok(plain),
+            None => self.codec.decompress(&self.bytes, self.plain_length),
+        }
+    }
+
     /// Compresses the contents of several frames as one body.
     pub(crate) fn recompress(frames: &[Self], codec: Codec) -> Result<Bytes, CodecError> {
         let plain_bytes: u64 = frames.iter().map(|frame| frame.plain_length).sum();
-        let mut parts = frames.iter().map(|frame| match frame.codec {
-            Codec::Identity => Ok(frame.bytes.clone()),
-            stored => stored.decompress(&frame.bytes, frame.plain_length),
-        });
-
+        let mut parts = frames.iter().map(Self::plain);
         codec.compress_parts(plain_bytes as usize, &mut parts)
     }
 }
@@ -53,6 +60,7 @@ pub struct OtlpPayload {
     plain: Arc<OnceLock<Bytes>>,
     /// Set for shards that are worth compressing.
     shard: Option<Arc<ShardCompression>>,
+    is_verbatim: bool,
 }
 
 /// How a shard is compressed for queues.
@@ -83,6 +91,7 @@ impl OtlpPayload {
             frame,
             plain: Arc::new(cell),
             shard: None,
+            is_verbatim: false,
         }
     }
 
@@ -95,6 +104,20 @@ impl OtlpPayload {
             plain_length,
         };
         Self::new(signal, items, frame, None)
+    }
+
+    /// Creates a request that a client has sent uncompressed, in exactly these bytes. If it reaches a
+    /// queue unmodified, it is stored as it is, so that forwarding it needs no copy.
+    pub fn verbatim(signal: Signal, items: u64, bytes: Bytes) -> Self {
+        Self {
+            is_verbatim: true,
+            ..Self::plain(signal, items, bytes)
+        }
+    }
+
+    /// The body of a [verbatim](Self::verbatim) request.
+    pub(crate) fn verbatim_body(&self) -> Option<&Bytes> {
+        self.is_verbatim.then_some(&self.frame.bytes)
     }
 
     /// Creates the uncompressed part of a request that one cluster node owns. It is compressed
@@ -201,10 +224,7 @@ impl OtlpPayload {
             return Ok(plain.clone());
         }
 
-        let plain = self
-            .frame
-            .codec
-            .decompress(&self.frame.bytes, self.frame.plain_length)?;
+        let plain = self.frame.plain()?;
         Ok(self.plain.get_or_init(|| plain).clone())
     }
 }

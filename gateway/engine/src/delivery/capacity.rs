@@ -105,6 +105,14 @@ impl CapacityMeter {
         self.settings.limits().policy == wal::Policy::DropOldest
     }
 
+    /// Whether the size is in bytes. [`Self::prepare`] then needs records as they will be stored.
+    pub(super) fn counts_bytes(&self) -> bool {
+        matches!(
+            self.settings.size,
+            QueueSize::Bytes(_) | QueueSize::LineBytes(_)
+        )
+    }
+
     /// Sets the first limits of a pair that was just opened.
     pub(super) async fn attach(self: &Arc<Self>, wal: &wal::Wal, pair: &QueuePair) {
         let mut state = self.state.clone().lock_owned().await;
@@ -124,7 +132,10 @@ impl CapacityMeter {
     pub(super) async fn prepare(self: &Arc<Self>, pair: &QueuePair, record: &wal::Record) {
         let arrived_at = self.measurements.load(Ordering::Relaxed);
         let mut state = self.state.clone().lock_owned().await;
-        match state.credit.checked_sub(self.stored_size(record)) {
+        match state
+            .credit
+            .checked_sub(self.credit_cost(record, state.unit_weight))
+        {
             Some(rest) => state.credit = rest,
             // Concurrent requests share one measurement.
             None if self.measurements.load(Ordering::Relaxed) > arrived_at => {}
@@ -137,12 +148,26 @@ impl CapacityMeter {
         }
     }
 
+    /// The credit that a record uses. One that was compressed for the WAL counts with more than its
+    /// stored size, and one that compresses worse than the average reaches the WAL's limit early.
+    fn credit_cost(&self, record: &wal::Record, unit_weight: f64) -> u64 {
+        let stored = self.stored_size(record);
+        if !self.counts_bytes() {
+            return stored;
+        }
+        let counted = record::decode(record)
+            .ok()
+            .filter(|decoded| decoded.is_compressed_for_wal)
+            .map_or(stored, |decoded| decoded.frame.plain_length);
+        counted.max((stored as f64 * unit_weight) as u64)
+    }
+
     /// An upper bound of a record's counted size that needs no decompression. Until the next
     /// measurement, the WAL counts a small record as an average one.
     fn slack_cost(&self, record: &wal::Record, unit_weight: f64) -> f64 {
         match self.settings.size {
             QueueSize::Requests(_) => self.weigh(record).0.counted.max(unit_weight),
-            _ => self.stored_size(record) as f64,
+            _ => self.credit_cost(record, unit_weight) as f64,
         }
     }
 
@@ -319,8 +344,12 @@ impl CapacityMeter {
                 .plain()
                 .map_or(stored, |body| line_bytes(&body) as f64),
         };
-        // A compressed record counts with its smaller size.
-        let counted = counted.min(stored);
+        // A record that was staged compressed counts with its smaller size.
+        let counted = if decoded.is_compressed_for_wal {
+            counted
+        } else {
+            counted.min(stored)
+        };
         (MeteredSize { stored, counted }, batch_records)
     }
 }

@@ -68,6 +68,9 @@ pub(super) struct RecordAttributes {
     /// See [`BatchContext::source_batch_items`].
     #[prost(uint32, tag = "21")]
     source_batch_items: u32,
+    /// See [`StoredRecord::is_compressed_for_wal`].
+    #[prost(bool, tag = "30")]
+    is_compressed_for_wal: bool,
     /// Identifies the message of a shared log that the record was copied from.
     #[prost(bytes = "bytes", tag = "999")]
     log_origin: bytes::Bytes,
@@ -116,6 +119,8 @@ struct StoredMerging {
 #[derive(Clone, Debug)]
 pub(crate) struct StoredRecord {
     pub(super) frame: OtlpFrame,
+    /// Whether the body was staged uncompressed. See [`super::record_compression`].
+    pub(super) is_compressed_for_wal: bool,
     pub(super) items: u64,
     pub(super) accepted_at: SystemTime,
     pub(super) metadata: RequestMetadata,
@@ -181,6 +186,7 @@ impl RecordAttributes {
             barrier: 0,
             stamp: None,
             source_batch_items: 0,
+            is_compressed_for_wal: false,
             log_origin: bytes::Bytes::new(),
         }
     }
@@ -235,10 +241,35 @@ pub(super) fn remove_header(record: &mut wal::Record, name: &str) {
 /// Replaces the body of a record with one that is not empty.
 pub(super) fn set_body(record: &mut wal::Record, frame: &OtlpFrame) {
     let fields = RecordAttributes::new(frame, &RequestMetadata::default(), None);
+    replace_body(record, frame, &fields);
+}
+
+/// Replaces an uncompressed body with its compressed form.
+pub(super) fn set_compressed_body(record: &mut wal::Record, frame: &OtlpFrame) {
+    let fields = RecordAttributes {
+        is_compressed_for_wal: true,
+        ..RecordAttributes::new(frame, &RequestMetadata::default(), None)
+    };
+    replace_body(record, frame, &fields);
+}
+
+fn replace_body(record: &mut wal::Record, frame: &OtlpFrame, fields: &RecordAttributes) {
     // The last value of a field wins.
     let attributes = [&record.attributes[..], &fields.encode_to_vec()[..]].concat();
     record.attributes = attributes.into();
     record.payload = frame.bytes.clone();
+}
+
+/// Whether a record has the attributes of an uncompressed body.
+pub(super) fn is_uncompressed(record: &wal::Record) -> bool {
+    attributes(record).is_ok_and(|attributes| attributes.codec == Codec::Identity.as_str())
+}
+
+/// The uncompressed size of a record's body, or its stored size if it cannot be decoded.
+pub fn plain_length_of(record: &wal::Record) -> u64 {
+    attributes(record).map_or(record.payload.len() as u64, |attributes| {
+        attributes.plain_length
+    })
 }
 
 /// The barrier of a record, or 0 if it was never handed off.
@@ -307,6 +338,7 @@ pub(super) fn stored(
             bytes: record.payload.clone(),
             plain_length: attributes.plain_length,
         },
+        is_compressed_for_wal: attributes.is_compressed_for_wal,
         items: record.items,
         accepted_at: record.accepted_at,
         metadata: RequestMetadata::new(pairs),
@@ -354,10 +386,10 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
 }
 
 impl StoredRecord {
-    /// Whether the body is already compressed with the destination's codec. It is then sent
+    /// Whether the body was staged in the destination's codec. It is then sent
     /// unmerged, because decompressing it costs more than an extra request.
     pub(super) fn is_ready(&self, codec: Codec) -> bool {
-        codec != Codec::Identity && self.frame.codec == codec
+        codec != Codec::Identity && self.frame.codec == codec && !self.is_compressed_for_wal
     }
 
     /// Encodes some of this record's items as a record with the same age and attributes.
@@ -371,6 +403,7 @@ impl StoredRecord {
         let attributes = RecordAttributes {
             is_passable,
             is_throttled,
+            is_compressed_for_wal: self.is_compressed_for_wal,
             own: self.own,
             source_batch_items: self.source_batch_items,
             stamp: Some(self.stamp).filter(|stamp| stamp.writer != 0),
@@ -387,10 +420,7 @@ impl StoredRecord {
 
     /// The uncompressed body.
     pub(super) fn plain(&self) -> Result<bytes::Bytes, CodecError> {
-        match self.frame.codec {
-            Codec::Identity => Ok(self.frame.bytes.clone()),
-            codec => codec.decompress(&self.frame.bytes, self.frame.plain_length),
-        }
+        self.frame.plain()
     }
 }
 

@@ -41,7 +41,9 @@ use super::{
     pair::{QueuePair, QueueSlot},
     payload_format::PayloadFormat,
     permits::QueuePermits,
-    record, tenant_header,
+    record,
+    record_compression::compress_records,
+    tenant_header,
 };
 use crate::{
     batch::{
@@ -472,7 +474,8 @@ impl QueueSender {
         let forwarded = &self.settings.context_keys;
         let metadata = tenant_header::for_record(&batch.context.metadata, &key.tenant, forwarded);
         let record = record::encode(frame, batch.items(), &metadata, &batch.context);
-        let mut staged = self.stage_record(key, record).await?;
+        let is_verbatim = batch.payload.verbatim_body().is_some();
+        let mut staged = self.stage_record(key, record, is_verbatim).await?;
         staged
             .reservations
             .extend(batch.context.reservation.clone());
@@ -480,37 +483,26 @@ impl QueueSender {
     }
 
     /// Stages an uncompressed request body.
-    #[cfg(test)]
-    pub(crate) async fn stage_body(
+    ///
+    /// # Errors
+    /// If the queue cannot be opened, or the limit on queues has been reached.
+    #[boxed]
+    pub async fn stage_body(
         &self,
         key: QueueKey,
         body: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
-        self.stage_frame(key, plain_frame(body), items).await
-    }
-
-    /// Stages a request body that may be compressed.
-    ///
-    /// # Errors
-    /// If the queue cannot be opened, or the limit on queues has been reached.
-    #[boxed]
-    pub async fn stage_frame(
-        &self,
-        key: QueueKey,
-        frame: OtlpFrame,
-        items: u64,
-    ) -> Result<StagedWrites, Refusal> {
         let metadata = RequestMetadata::default();
         let context = batch::BatchContext::default();
-        let record = record::encode(&frame, items, &metadata, &context);
-        self.stage_record(key, record).await
+        let record = record::encode(&plain_frame(body), items, &metadata, &context);
+        self.stage_record(key, record, false).await
     }
 
     /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
-    /// As [`QueueSender::stage_frame`].
+    /// As [`QueueSender::stage_body`].
     #[boxed]
     pub async fn stage_alone(
         &self,
@@ -523,13 +515,14 @@ impl QueueSender {
             ..batch::BatchContext::default()
         };
         let record = record::encode(&plain_frame(body), 1, headers, &context);
-        self.stage_record(key, record).await
+        self.stage_record(key, record, false).await
     }
 
     async fn stage_record(
         &self,
         key: QueueKey,
         mut record: wal::Record,
+        is_verbatim: bool,
     ) -> Result<StagedWrites, Refusal> {
         if key.signal == Signal::Metrics {
             self.ctx.services().cluster().stamp(&mut record);
@@ -548,6 +541,10 @@ impl QueueSender {
         }
         let pair = self.admit_pair(key).await?;
         if let Some(meter) = &pair.meter {
+            if meter.counts_bytes() && !is_verbatim {
+                let cache_bytes = self.ctx.services().memory().plan().plain_bodies;
+                compress_records(vec![&mut record], cache_bytes).await;
+            }
             Box::pin(meter.prepare(&pair, &record)).await;
         }
         let mut staged = StagedWrites::append(pair.intake(), record);
@@ -696,7 +693,7 @@ impl Consumer for QueueSender {
                 },
                 PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
                 PayloadFamily::Loki | PayloadFamily::Pyroscope => {
-                    // Their exporters encode the requests and call `stage_frame`.
+                    // Their exporters encode the requests and call `stage_body`.
                     let message =
                         "log streams and profiles must be staged as encoded requests".to_owned();
                     return Err(Refusal::invalid("wrong_family", message));

@@ -131,7 +131,7 @@ pub enum QueueSize {
     Requests(u64),
     /// Log records, data points or spans.
     Items(u64),
-    /// The bytes of requests: uncompressed or as stored, whichever is less.
+    /// The bytes of requests: uncompressed, or as staged if that is less.
     Bytes(u64),
     /// The bytes of Loki lines and their structured metadata.
     LineBytes(u64),

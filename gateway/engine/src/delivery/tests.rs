@@ -3,6 +3,7 @@
 mod backends;
 mod capacity;
 pub(super) mod clock;
+mod compression;
 mod dispatch;
 mod idle;
 mod latency;

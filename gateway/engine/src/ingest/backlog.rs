@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     batch::{
-        Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpFrame, QueueKey, QueueLocation,
-        QueueRole, Refusal, Signal, StagedWrites, Tenant,
+        Batch, BatchContext, ConsumeFuture, Consumer, QueueKey, QueueLocation, QueueRole, Refusal,
+        Signal, StagedWrites, Tenant,
     },
     boxed,
     delivery::{
@@ -342,7 +342,6 @@ impl InputBacklog {
     }
 
     async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        // Stored uncompressed, because the worker reads it more than once.
         let plain = batch.payload.otlp()?.bytes();
         let plain = plain.map_err(|error| Refusal::malformed(error.to_string()))?;
         let signal = batch.signal();
@@ -366,30 +365,6 @@ impl InputBacklog {
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), context)?;
         let record = record_of(context, body, items);
-        self.stage_record(signal, &context.tenant, record).await
-    }
-
-    /// Like [`InputBacklog::stage_as`], and compresses the body.
-    ///
-    /// # Errors
-    /// As [`InputBacklog::stage_as`].
-    #[boxed]
-    pub async fn stage_compressed(
-        &self,
-        signal: Signal,
-        context: &BatchContext,
-        body: Bytes,
-        items: u64,
-    ) -> Result<StagedWrites, Refusal> {
-        let budget = self.ctx.services().state_budget();
-        budget.check_input(self.ctx.id(), context)?;
-
-        let frame = OtlpFrame {
-            codec: Codec::Snappy,
-            plain_length: body.len() as u64,
-            bytes: Codec::Snappy.compress(&body),
-        };
-        let record = record_of_frame(context, &frame, items);
         self.stage_record(signal, &context.tenant, record).await
     }
 

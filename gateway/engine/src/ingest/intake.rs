@@ -13,7 +13,7 @@ use crate::{
         Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, Refusal,
         RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
     },
-    delivery::batch_of,
+    delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
     services::Services,
@@ -272,6 +272,7 @@ impl Intake {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
         };
+        let verbatim = batch.payload.verbatim_body().cloned();
         let tracked = self.services.trace_tracker().watch(&batch).map(Box::new);
 
         let mut rejected_by_reason = Vec::new();
@@ -303,7 +304,10 @@ impl Intake {
                         .iter_mut()
                         .all(|(_, record)| fills_own_buffer(&mut record.payload));
 
-                match self.commit(key, staged, counts, shares_buffer).await {
+                match self
+                    .commit(key, staged, counts, shares_buffer, verbatim)
+                    .await
+                {
                     Ok((result, wal::Committed::Duplicate)) => {
                         self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
                         Ok(result)
@@ -440,6 +444,7 @@ impl Intake {
         mut staged: StagedWrites,
         counts: Vec<(wal::PersistentCounter, u64)>,
         shares_buffer: bool,
+        verbatim: Option<Bytes>,
     ) -> Result<(AcceptedBatch, wal::Committed), Refusal> {
         let accepted = AcceptedBatch {
             rejected: staged.rejected,
@@ -452,6 +457,10 @@ impl Intake {
             if staged.appends.len() != appends {
                 staged.forget_copies();
             }
+        }
+        let records = find_compressible(&mut staged, verbatim.as_ref());
+        if !records.is_empty() {
+            compress_records(records, self.services.memory().plan().plain_bodies).await;
         }
         if self.backpressure == Backpressure::Transfer {
             for (queue, _) in &mut staged.appends {
@@ -670,6 +679,19 @@ fn fills_own_buffer(body: &mut Bytes) -> bool {
     let is_full = !own.try_reclaim(own.len() / 8);
     *body = own.freeze();
     is_full
+}
+
+/// The records to compress: all but a client's `verbatim` request, and the journals of components.
+fn find_compressible<'a>(
+    staged: &'a mut StagedWrites,
+    verbatim: Option<&Bytes>,
+) -> Vec<&'a mut wal::Record> {
+    let appends = staged.appends.iter_mut().filter(|(queue, record)| {
+        verbatim.is_none_or(|body| body.as_ptr_range() != record.payload.as_ptr_range())
+            && is_compressible(record)
+            && QueueKey::parse(queue.name()).is_some()
+    });
+    appends.map(|(_, record)| record).collect()
 }
 
 /// Merges the appends to the selected queues that share a payload, so that a fan-out stores it once.

@@ -66,7 +66,7 @@ async fn backlog_of_a_blocked_tenant_delays_no_other_and_survives_the_loss_of_th
     let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let lines = [
         "first".to_owned(),
-        "large".repeat(10_000),
+        test_support::incompressible_text(50_000),
         "last".to_owned(),
     ];
 

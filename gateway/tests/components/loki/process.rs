@@ -245,7 +245,7 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
     // exceed half of the budget.
     let wanted = [
         "START done".to_owned(),
-        format!("START {}", "x".repeat(1_200_000)),
+        format!("START {}", test_support::incompressible_text(1_200_000)),
     ];
     let values = wanted.each_ref().map(|line| ["1767780000000000000", line]);
     let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });

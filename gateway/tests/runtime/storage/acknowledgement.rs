@@ -209,7 +209,12 @@ async fn drop_newest_also_applies_when_the_share_of_the_wal_is_full() {
     .await;
 
     for requests in 1..=30 {
-        assert_eq!(pipeline.send_spans(&"x".repeat(50_000)).await, 200);
+        assert_eq!(
+            pipeline
+                .send_spans(&test_support::incompressible_text(50_000))
+                .await,
+            200
+        );
         eventually(async || pipeline.backend.counts().items == 2 * requests).await;
     }
     pipeline
@@ -339,7 +344,12 @@ async fn moved_backlog_survives_a_small_queue_that_drops_its_oldest_data() {
     .await;
     // More than two steps of a move.
     for _ in 0..24 {
-        assert_eq!(pipeline.send_spans(&"x".repeat(500_000)).await, 200);
+        assert_eq!(
+            pipeline
+                .send_spans(&test_support::incompressible_text(500_000))
+                .await,
+            200
+        );
     }
 
     move_queue(

@@ -111,7 +111,7 @@ impl QueueFixture {
 async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
     let directory = tempfile::tempdir().unwrap();
     let rig = QueueFixture::start(directory.path(), UP, "", &["--storage.budget=1MiB"]).await;
-    let line = "x".repeat(20_000);
+    let line = test_support::incompressible_text(20_000);
     let mut accepted = 0;
     while rig.send_log("noisy", &line).await == 200 {
         accepted += 1;

@@ -186,7 +186,10 @@ async fn wal_is_listed_checked_exported_and_repaired() {
     let gateway = Gateway::start(directory.path()).await;
     for number in 0..40 {
         gateway
-            .send(&format!("line {number} {}", "x".repeat(2000)))
+            .send(&format!(
+                "line {number} {}",
+                test_support::incompressible_text(2000)
+            ))
             .await;
     }
     gateway.kill().await;

@@ -14,10 +14,12 @@ mod net;
 pub mod pyroscope;
 mod receiver;
 pub mod store;
+mod text;
 mod wait;
 
 pub use command::{capture, corten, program};
 pub use gateway::Gateway;
 pub use net::{free_address, free_port, http_request};
 pub use receiver::ReceiverGateway;
+pub use text::incompressible_text;
 pub use wait::{TIME_SCALE, TIMEOUT, eventually, until, wait_until};

@@ -120,8 +120,9 @@ fn backlog_that_is_not_measured_yet_refuses_nothing() {
     clock::run(async {
         let settings = sized(QueueSize::Requests(12));
         let rig = stopped(settings.clone());
+        let body = compression::random_body(3 << 20);
         for _ in 0..6 {
-            rig.submit("", vec![0; 3 << 20].into(), 10).await.unwrap();
+            rig.submit("", body.clone(), 10).await.unwrap();
         }
         assert_eq!(offer(&rig, "", BATCH, 30, 1).await, 30);
 

@@ -12,7 +12,15 @@ const AS_B: [(&str, &str); 1] = [("x-scope-orgid", "b")];
 const SMALL: [(&str, &str); 1] = [("x", "1")];
 
 async fn send_large(gateway: &TenantGateway) {
-    assert_accepted(gateway.send(Otlp, &AS_A, &[("x", &"p".repeat(5000))]).await);
+    assert_accepted(
+        gateway
+            .send(
+                Otlp,
+                &AS_A,
+                &[("x", &test_support::incompressible_text(5000))],
+            )
+            .await,
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

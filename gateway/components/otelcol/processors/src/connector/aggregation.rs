@@ -35,11 +35,12 @@ use engine::{
         Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey,
         QueueLocation, Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
+    delivery::plain_length_of,
     graph::{ComponentContext, ComponentError, MetricConsumers},
     ingest::Intake,
 };
 
-/// Maximum bytes of stored spans to aggregate in one step.
+/// Maximum uncompressed bytes of spans to aggregate in one step.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// Maximum bytes of aggregated spans kept in the WAL between flushes. Above it, metrics are flushed
@@ -309,7 +310,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let mut bytes = 0;
         while let Some(entry) = entries.last() {
             let length = entry.record.payload.len();
-            bytes += length;
+            bytes += plain_length_of(&entry.record) as usize;
             self.unacked.push_back((entry.position, length as u64));
             self.unacked_bytes += length as u64;
             if bytes >= BYTES_AT_ONCE {

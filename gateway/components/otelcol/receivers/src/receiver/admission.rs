@@ -274,6 +274,9 @@ impl IncomingRequest {
             // Without compression, `body` and `plain` share one buffer.
             drop(body);
             match signal.otlp() {
+                Some(signal) if codec == Codec::Identity && !is_changed => {
+                    OtlpPayload::verbatim(signal, items, in_own_buffer(plain)).into()
+                }
                 Some(signal) => OtlpPayload::plain(signal, items, in_own_buffer(plain)).into(),
                 None => OtlpProfilesPayload::plain(items, plain).into(),
             }

@@ -38,7 +38,7 @@ impl EntryQueues {
     ) -> Result<StagedWrites, Refusal> {
         let mut staged = self
             .backlog
-            .stage_compressed(Signal::Metrics, context, entries, items)
+            .stage_as(Signal::Metrics, context, entries, items)
             .await?;
         for (_, record) in &mut staged.appends {
             // Windows close by this time, so it must follow the simulated clock of `corten test`.

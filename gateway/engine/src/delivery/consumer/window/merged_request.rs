@@ -275,7 +275,7 @@ impl MergedRequest {
             records
                 if self.payload_format.is_concatenable()
                     && matches!(codec, Codec::Gzip | Codec::Snappy)
-                    && records.iter().all(|record| record.frame.codec == codec) =>
+                    && records.iter().all(|record| record.is_ready(codec)) =>
             {
                 let frames = || records.iter().map(|record| &record.frame);
                 let stored: u64 = frames().map(|frame| frame.bytes.len() as u64).sum();
@@ -518,7 +518,7 @@ impl MergedRequest {
 
     /// Concatenates the records' frames, if the range is the whole request and the codec allows it.
     fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<OtlpFrame> {
-        let is_ready = |record: &StoredRecord| record.frame.codec == codec;
+        let is_ready = |record: &StoredRecord| record.is_ready(codec);
         if *items != (0..self.items)
             || !self.payload_format.is_concatenable()
             || !self.records.iter().all(is_ready)

@@ -66,7 +66,7 @@ impl OrderKeys {
                 if let Some(index) = index_cache::get_or_read(frame) {
                     hashes.extend_from_slice(&index.hashes);
                 }
-            } else if let Ok(body) = frame.codec.decompress(&frame.bytes, frame.plain_length) {
+            } else if let Ok(body) = frame.plain() {
                 hashes.extend(self.format.order(&body));
             }
         }
@@ -102,10 +102,7 @@ impl OrderKeys {
 
 impl TimeRanges {
     fn add_frame(&mut self, format: PayloadFormat, frame: &OtlpFrame) {
-        let body = || {
-            let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
-            body.unwrap_or_default()
-        };
+        let body = || frame.plain().unwrap_or_default();
         match format {
             PayloadFormat::Prometheus => {
                 let read = || Some(index_cache::get_or_read(frame)?.summary);

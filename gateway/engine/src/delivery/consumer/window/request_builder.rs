@@ -18,7 +18,9 @@ use crate::{
             dispatcher::{DispatchEnd, sleep_until_some},
             failure::retry::RetryState,
         },
+        payload_format::PayloadFormat,
         permits::RequestPermit,
+        record_compression::load_body,
     },
 };
 
@@ -228,7 +230,12 @@ impl<'a> RequestBuilder<'a> {
             }
 
             if may_read {
-                if self.try_read(state)? {
+                self.fetch(state)?;
+                if let Some(entry) = self.next.as_ref().filter(|_| self.inspects_bodies()) {
+                    let cache_bytes = self.consumer.ctx.services().memory().plan().plain_bodies;
+                    load_body(&entry.record, cache_bytes).await;
+                }
+                if self.try_add(state)? {
                     tokio::task::coop::consume_budget().await;
                     continue;
                 }
@@ -248,13 +255,30 @@ impl<'a> RequestBuilder<'a> {
         }
     }
 
-    /// Adds a record to the window if that needs no waiting, and returns whether it did.
-    fn try_read(&mut self, state: &RetryState) -> Result<bool, ReadError> {
+    /// Whether the window reads the series or streams of most records.
+    fn inspects_bodies(&self) -> bool {
+        match self.consumer.sender.payload_format {
+            PayloadFormat::Otlp(signal) => signal == protos::Signal::Metrics,
+            PayloadFormat::Loki => self.consumer.settings.consumers > 1,
+            // Write requests have a cache of their indexes.
+            PayloadFormat::Prometheus | PayloadFormat::OtlpProfiles | PayloadFormat::Profile => {
+                false
+            }
+        }
+    }
+
+    /// Reads the next record if that needs no waiting.
+    fn fetch(&mut self, state: &RetryState) -> Result<(), ReadError> {
         while self.next.is_none()
             && let Some(entry) = self.reader.try_next()?
         {
             self.next = self.window.unless_restored(entry, state);
         }
+        Ok(())
+    }
+
+    /// Adds the record that was read to the window if that needs no waiting, and returns whether it did.
+    fn try_add(&mut self, state: &RetryState) -> Result<bool, ReadError> {
         let Some(entry) = self.next.take() else {
             return Ok(false);
         };

@@ -50,7 +50,7 @@ async fn queue_limit_covers_destinations_behind_a_stateful_component() {
         metrics_flush_interval = "100ms"
         histogram {{ explicit {{ }} }}
         output {{ metrics = [otelcol.exporter.otlphttp.out.input] }}"#,
-        "n".repeat(5000)
+        test_support::incompressible_text(5000)
     );
     let (gateway, address) = start_with_spanmetrics("queue_bytes = \"4KiB\"", &arguments).await;
     gateway.backend.set(ResponseMode::Down);
