@@ -6,5 +6,6 @@ mod forwarding;
 mod modules;
 mod queues;
 mod releases;
+mod sizing;
 mod stores;
 mod wal;
