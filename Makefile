@@ -307,6 +307,10 @@ upgrade: tested $(if $(OLD),,tools)
 	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
 	for old in $(or $(lastword $(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)); do \
 	  PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $$old; done
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet confluent-kafka==2.16.2
+	PYTHONPATH=$(E2E):$(E2E)/prometheus $(TOOLS)/$@/bin/python -B $(E2E)/upgrade/compressed.py $(TESTED) \
+	  $(or $(lastword $(OLD)),$(TOOLS)/corten-$(lastword $(RECENT_COMMITS)))
 
 zones: tested $(if $(OLD),,tools)
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
