@@ -325,6 +325,14 @@ impl WalIndex {
     /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
     /// but never in commits.
     pub(crate) fn encode_metadata(&self) -> impl Iterator<Item = (MetadataKey, Vec<u8>)> {
+        let counters = self.counters.all().map(|(number, name, count)| {
+            (MetadataKey::Counter(number), encode_counter(name, count))
+        });
+        self.encode_queue_metadata().chain(counters)
+    }
+
+    /// All metadata apart from the counters.
+    pub(crate) fn encode_queue_metadata(&self) -> impl Iterator<Item = (MetadataKey, Vec<u8>)> {
         let global = [
             (MetadataKey::Format, FORMAT.to_le_bytes().to_vec()),
             (MetadataKey::Clock, self.next_ids.encode()),
@@ -345,15 +353,7 @@ impl WalIndex {
             ]
         });
 
-        let counters = self.counters.all().map(|(number, name, count)| {
-            (MetadataKey::Counter(number), encode_counter(name, count))
-        });
-
-        global
-            .into_iter()
-            .chain(queues)
-            .chain(streams)
-            .chain(counters)
+        global.into_iter().chain(queues).chain(streams)
     }
 
     /// The ranges that all queues of a stream have acknowledged, as the stream and the sequences

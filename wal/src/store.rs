@@ -9,6 +9,7 @@
 
 pub(crate) mod buffer;
 pub(crate) mod checkpoint;
+mod counter_backup;
 pub(crate) mod disk;
 pub(crate) mod high_watermark;
 pub(crate) mod identity;

@@ -35,6 +35,8 @@ struct CounterSlot {
     cell: Option<Arc<CounterCell>>,
     /// The on-disk value, unless it is unknown. An absent entry counts as 0.
     written: Option<u64>,
+    /// The same for the backup.
+    backed_up: Option<u64>,
 }
 
 /// All counters.
@@ -101,6 +103,7 @@ impl PersistentCounters {
         let slot = &mut self.slots[index];
         let cell = slot.cell.take_if(|cell| Arc::get_mut(cell).is_some())?;
         slot.written = None;
+        slot.backed_up = None;
         cell.mark_dirty();
 
         self.by_name.remove(name);
@@ -146,6 +149,25 @@ impl PersistentCounters {
         }
     }
 
+    /// The number, name and value of the counters that have changed since the last call, or of all.
+    /// A removed counter has only its number.
+    pub(crate) fn take_backup_changes(
+        &mut self,
+        takes_all: bool,
+    ) -> impl Iterator<Item = (u32, Option<(&str, u64)>)> {
+        self.slots.iter_mut().filter_map(move |slot| {
+            let counter = slot.cell.as_deref().map(|cell| (&*cell.name, cell.get()));
+            let count = counter.map_or(0, |(_, count)| count);
+            let has_changed = slot.backed_up.replace(count) != Some(count);
+            let is_taken = if takes_all {
+                counter.is_some()
+            } else {
+                has_changed
+            };
+            is_taken.then_some((slot.number, counter))
+        })
+    }
+
     /// Marks all on-disk values as unknown, so that they are written again.
     pub(crate) fn mark_all_dirty(&mut self) {
         for slot in &mut self.slots {
@@ -163,6 +185,7 @@ impl PersistentCounters {
             number,
             cell: None,
             written: Some(written),
+            backed_up: None,
         });
         index
     }
@@ -174,6 +197,7 @@ impl PersistentCounters {
             dirty: self.dirty[index / BLOCK].clone(),
         });
         self.by_name.insert(name.into(), index);
+        self.slots[index].backed_up = None;
         self.slots[index].cell.insert(cell).clone()
     }
 }

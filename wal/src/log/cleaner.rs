@@ -17,7 +17,7 @@ use crate::options::Policy;
 use crate::park_hook::run_park_hook;
 use crate::recovery;
 use crate::store::disk;
-use crate::store::metadata_backup::{self, MetadataBackup};
+use crate::store::metadata_backup::MetadataBackup;
 
 /// The interval between housekeeping rounds.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -164,10 +164,10 @@ fn sync_watermarks(shared: &SharedState, schedule: &mut SyncSchedule) {
 
 /// Refreshes the metadata backup.
 fn back_up_metadata(shared: &SharedState, backup: &mut MetadataBackup) {
-    let Some(metadata) = backup.encode_if_due(&shared.index(), count_writes(shared)) else {
+    let Some(metadata) = backup.encode_if_due(&mut shared.index(), count_writes(shared)) else {
         return;
     };
-    if let Err(error) = metadata_backup::write(&shared.options.path, &metadata) {
+    if let Err(error) = backup.write(&shared.options.path, &metadata) {
         tracing::debug!(%error, "failed to back up WAL metadata");
     }
 }

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::format::frame::AtomicWriteBatch;
-use crate::format::metadata::{IdAllocator, QueueProgress, StreamHead};
+use crate::format::metadata::{
+    IdAllocator, MetadataKey, QueueProgress, StreamHead, decode_counter,
+};
 use crate::format::record::StoredRecord;
 use crate::index::{StreamState, WalIndex};
 use crate::recovery::corruption::Corruption;
@@ -76,9 +78,20 @@ pub(crate) fn load(
 /// Adds the entries that exist only in the backup, and returns their number.
 fn restore_from_backup(metadata: &mut Vec<MetadataEntry>, backup: Vec<MetadataEntry>) -> usize {
     let known: BTreeSet<Vec<u8>> = metadata.iter().map(|(key, _)| key.bytes()).collect();
+    // A counter that was removed and created again has another key.
+    let counter_name = |key: &MetadataKey, value: &[u8]| match key {
+        MetadataKey::Counter(_) => decode_counter(value).map(|(name, _)| name),
+        _ => None,
+    };
+    let counters: BTreeSet<String> = metadata
+        .iter()
+        .filter_map(|(key, value)| counter_name(key, value))
+        .collect();
     let before = metadata.len();
     let missing = backup.into_iter().filter(|(key, value)| {
-        !known.contains(&key.bytes()) && load::parse(vec![(*key, value.clone())]).is_ok()
+        !known.contains(&key.bytes())
+            && counter_name(key, value).is_none_or(|name| !counters.contains(&name))
+            && load::parse(vec![(*key, value.clone())]).is_ok()
     });
     metadata.extend(missing);
     metadata.len() - before
@@ -186,7 +199,14 @@ fn adopt_unknown_stream(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::metadata::MetadataKey;
+    use crate::format::metadata::encode_counter;
+
+    #[test]
+    fn backup_does_not_replace_a_counter_that_was_created_again() {
+        let counter = |number, count| (MetadataKey::Counter(number), encode_counter("a", count));
+        let mut metadata = vec![counter(9, 2)];
+        assert_eq!(restore_from_backup(&mut metadata, vec![counter(5, 1)]), 0);
+    }
 
     #[test]
     fn only_missing_entries_are_restored_from_the_backup() {

@@ -1,8 +1,11 @@
 //! A backup of the metadata, for use when the store's copy is corrupt.
 //!
-//! The metadata is a few kilobytes, and without it records cannot be assigned to queues. The backup
-//! may be a minute old: stream heads are then recovered from their last records, and records
-//! acknowledged since are dispatched again.
+//! Without the metadata, records cannot be assigned to queues. The backup may be a minute old: stream
+//! heads are then recovered from their last records, and records acknowledged since are dispatched
+//! again.
+//!
+//! While the WAL is open, the counters are [backed up separately](super::counter_backup). The last
+//! backup before it closes includes them, because earlier releases read only this file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,6 +19,7 @@ use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
 use crate::index::WalIndex;
 use crate::log::sync_schedule::SyncSchedule;
+use crate::store::counter_backup::{self, CounterBackup, CounterSection};
 
 /// The maximum age of the backup under heavy load. New queues and streams are backed up sooner.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -53,29 +57,50 @@ pub(crate) fn encode(metadata: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>)
 
 /// Writes the result of [`encode`] atomically.
 pub(crate) fn write(wal_path: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
-    let temporary_path = wal_path.join("notes.new");
-    // Queue names contain the names of tenants.
+    replace_file(&path(wal_path), |file| write_checksummed(file, chunks))
+}
+
+/// Replaces a file atomically.
+pub(super) fn replace_file(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let temporary_path = path.with_extension("new");
+    // The names of queues and counters contain the names of tenants.
     let mut file = File::options()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
         .open(&temporary_path)?;
+    write(&mut file)?;
+    file.sync_all()?;
+    fs::rename(temporary_path, path)
+}
 
+pub(super) fn write_checksummed(file: &mut File, chunks: &[Vec<u8>]) -> io::Result<()> {
     let mut checksum = 0;
     for chunk in chunks {
         checksum = crc32c::crc32c_append(checksum, chunk);
         file.write_all(chunk)?;
     }
-    file.write_all(&checksum.to_le_bytes())?;
-
-    file.sync_all()?;
-    fs::rename(temporary_path, path(wal_path))
+    file.write_all(&checksum.to_le_bytes())
 }
 
 /// Reads the backup. Returns `None` if it is missing or corrupt.
 pub(crate) fn read(wal_path: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
-    let bytes = fs::read(path(wal_path)).ok()?;
+    let mut metadata = decode(&fs::read(path(wal_path)).ok()?)?;
+    let has_counters = metadata
+        .iter()
+        .any(|(key, _)| matches!(key, MetadataKey::Counter(_)));
+    if !has_counters {
+        metadata.extend(counter_backup::read(wal_path));
+    }
+    Some(metadata)
+}
+
+/// Decodes what [`write_checksummed`] has written. Returns `None` if it is corrupt.
+pub(super) fn decode(bytes: &[u8]) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
     let (body, checksum) = bytes.split_last_chunk::<4>()?;
     if u32::from_le_bytes(*checksum) != crc32c::crc32c(body) {
         return None;
@@ -90,12 +115,19 @@ pub(crate) fn read(wal_path: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
     Some(metadata)
 }
 
-/// Decides when to refresh the backup.
+/// A backup that has not been written yet.
+pub(crate) struct EncodedBackup {
+    queues: Vec<Vec<u8>>,
+    counters: CounterSection,
+}
+
+/// Refreshes the backup while the WAL is open.
 pub(crate) struct MetadataBackup {
     written_at: Option<Instant>,
     /// The numbers of queues, streams and counters, and the next IDs, at the last backup.
     shape: [usize; 5],
     schedule: SyncSchedule,
+    counters: CounterBackup,
 }
 
 impl MetadataBackup {
@@ -104,11 +136,16 @@ impl MetadataBackup {
             written_at: None,
             shape: [0; 5],
             schedule: SyncSchedule::new(LIGHT_LOAD_INTERVAL, Instant::now()),
+            counters: CounterBackup::default(),
         }
     }
 
     /// The encoded metadata to back up now, if a backup is due.
-    pub(crate) fn encode_if_due(&mut self, index: &WalIndex, writes: u64) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn encode_if_due(
+        &mut self,
+        index: &mut WalIndex,
+        writes: u64,
+    ) -> Option<EncodedBackup> {
         let shape = [
             index.queues.len(),
             index.streams.len(),
@@ -132,7 +169,16 @@ impl MetadataBackup {
         self.shape = shape;
         self.schedule.record_sync(writes, Instant::now());
         self.written_at = Some(Instant::now());
-        Some(encode(index.encode_metadata()))
+        Some(EncodedBackup {
+            queues: encode(index.encode_queue_metadata()),
+            counters: self.counters.encode(&mut index.counters),
+        })
+    }
+
+    /// Writes the queues even if the counters fail, because records depend only on the queues.
+    pub(crate) fn write(&mut self, wal_path: &Path, backup: &EncodedBackup) -> io::Result<()> {
+        let counters = self.counters.write(wal_path, &backup.counters);
+        write(wal_path, &backup.queues).and(counters)
     }
 }
 
@@ -146,6 +192,30 @@ mod tests {
         let metadata = (0..2000).map(|id| (MetadataKey::Queue(id), vec![7; 100]));
         write(directory.path(), &encode(metadata.clone())).unwrap();
         assert_eq!(read(directory.path()), Some(metadata.collect()));
+    }
+
+    #[test]
+    fn counters_come_from_the_latest_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut index = WalIndex::default();
+        index.counters.open("removed").add(1);
+        index.counters.open("kept").add(1);
+        let mut backup = MetadataBackup::new();
+        let encoded = backup.encode_if_due(&mut index, 0).unwrap();
+        backup.write(directory.path(), &encoded).unwrap();
+        assert_eq!(
+            read(directory.path()),
+            Some(index.encode_metadata().collect())
+        );
+
+        // An earlier release writes this backup, too, and leaves the file of the counters outdated.
+        index.counters.remove("removed").unwrap();
+        index.counters.open("kept").add(1);
+        write(directory.path(), &encode(index.encode_metadata())).unwrap();
+        assert_eq!(
+            read(directory.path()),
+            Some(index.encode_metadata().collect())
+        );
     }
 
     #[test]
