@@ -159,6 +159,7 @@ async fn run_gateway(
     }
     warn_if_ephemeral(&options.storage);
     services.set_storage(options.storage.clone());
+    engine::task::spawn(support::positions::expire_positions(services.clone()));
 
     let result = tokio::select! {
         joined = join_cluster(&options, &services) => joined,

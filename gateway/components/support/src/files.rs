@@ -11,6 +11,7 @@ mod group;
 mod held_lines;
 mod line_batch;
 mod logs;
+mod missing_files;
 mod name_pattern;
 mod open_file;
 mod pacing;
@@ -38,6 +39,10 @@ pub use logs::{ListOrigin, TailedFiles, sources_stopped};
 pub use pattern::LabeledPattern;
 pub use retained::RetainedFiles;
 pub use search::{FileTargets, GlobSearch, SearchPatterns};
+
+pub(crate) use self::{
+    file_positions::NUMBER_NAMES, missing_files::MissingFiles, succession::remove_empty_sources,
+};
 
 use engine::{
     batch::Labels,

@@ -3,66 +3,43 @@
 //! A position is a set of WAL counters: a key that identifies the target, and its offsets. They are
 //! updated in the same commit as the entries, so a position is never ahead of or behind the data.
 
-use std::{collections::HashMap, sync::Arc};
+mod expiry;
+mod registry;
+mod slots;
 
-use engine::boxed;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use engine::{boxed, services::Services};
 use parking_lot::Mutex;
+
+pub use expiry::expire_positions;
+pub(crate) use registry::{may_be_configured, stored_components};
+
+use self::{
+    registry::SharedTable,
+    slots::{PositionSlot, SlotUsage},
+};
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct PositionStore<const N: usize> {
-    wal: wal::Wal,
-    /// Prefix of the counter names.
-    prefix: String,
-    names: [&'static str; N],
-    slots: Mutex<PositionSlots<N>>,
+    table: SharedTable,
+    /// The index of each number in a slot.
+    columns: [usize; N],
+    /// The reported targets. The table refers to them only while this store exists.
+    targets: Mutex<Option<Arc<HashSet<u64>>>>,
 }
 
-/// All slots, indexed by target key.
-#[derive(Debug)]
-struct PositionSlots<const N: usize> {
-    all: Vec<PositionSlot<N>>,
-    by_key: HashMap<u64, usize>,
-    /// Unused slots, reused from the end.
-    free: Vec<usize>,
-}
-
-/// A reusable set of counters.
-#[derive(Clone, Debug)]
-struct PositionSlot<const N: usize> {
-    /// The persisted key of the owning target, or 0.
-    key: wal::PersistentCounter,
-    numbers: [wal::PersistentCounter; N],
-    /// The key that the slot was assigned to since the WAL was opened, or 0.
-    given_to: u64,
-}
-
-/// The read position of one target.
+/// The read position of one target. It does not expire while this handle exists.
 #[derive(Clone, Debug)]
 pub struct TargetPosition<const N: usize> {
-    slot: PositionSlot<N>,
     key: u64,
-}
-
-/// Returns the number of slots of each component that has positions.
-pub(crate) fn stored_components(wal: &wal::Wal) -> HashMap<String, usize> {
-    let counters = wal.counters();
-    let slots = counters.iter().filter_map(|counter| {
-        let name = counter
-            .name()
-            .strip_prefix("position:")?
-            .strip_suffix(":key")?;
-        let (component, slot) = name.rsplit_once(':')?;
-        Some((component, slot.parse::<usize>().ok()?))
-    });
-    let mut counts: HashMap<&str, usize> = HashMap::new();
-    for (component, slot) in slots {
-        let count = counts.entry(component).or_default();
-        *count = (slot + 1).max(*count);
-    }
-    counts
-        .into_iter()
-        .map(|(name, count)| (name.replace('|', "/"), count))
-        .collect()
+    /// Equals `key` once a position is saved.
+    saved_key: wal::PersistentCounter,
+    numbers: [wal::PersistentCounter; N],
+    _usage: SlotUsage,
 }
 
 impl<const N: usize> PositionStore<N> {
@@ -72,16 +49,13 @@ impl<const N: usize> PositionStore<N> {
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
     pub fn load_earliest(
-        wal: &wal::Wal,
+        services: &Services,
         components: &[Arc<str>],
         names: [&'static str; N],
     ) -> Result<HashMap<u64, [u64; N]>, wal::Error> {
-        let stored = stored_components(wal);
         let mut earliest: HashMap<u64, [u64; N]> = HashMap::new();
         for component in components {
-            let slots = stored.get(&component.replace('|', "/"));
-            let store = Self::load(wal, component, names, slots.copied().unwrap_or_default())?;
-            for (key, numbers) in store.entries() {
+            for (key, numbers) in Self::load(services, component, names)?.entries() {
                 let known = earliest.entry(key).or_insert(numbers);
                 *known = numbers.min(*known);
             }
@@ -96,50 +70,35 @@ impl<const N: usize> PositionStore<N> {
     /// Fails if the WAL cannot provide the counters.
     #[boxed]
     pub async fn open(
-        wal: &wal::Wal,
+        services: &Services,
         component: &str,
         names: [&'static str; N],
     ) -> Result<Self, wal::Error> {
         // Earlier commits have finished even if this one fails.
-        let _ = wal.commit(Vec::new()).await;
-        let slots = stored_components(wal).remove(&component.replace('|', "/"));
-        Self::load(wal, component, names, slots.unwrap_or_default())
+        let _ = services.wal().commit(Vec::new()).await;
+        Self::load(services, component, names)
     }
 
-    /// Loads the `count` slots that [`stored_components`] has found.
+    /// Loads a component's positions without waiting for commits.
     pub(crate) fn load(
-        wal: &wal::Wal,
+        services: &Services,
         component: &str,
         names: [&'static str; N],
-        count: usize,
     ) -> Result<Self, wal::Error> {
-        let prefix = format!("position:{}:", component.replace('/', "|"));
-        let positions = Self {
-            wal: wal.clone(),
-            prefix,
-            names,
-            slots: Mutex::new(PositionSlots::new(Vec::new())),
-        };
-        let slots = (0..count).map(|number| positions.slot(number));
-        let slots = slots.collect::<Result<Vec<_>, _>>()?;
-        *positions.slots.lock() = PositionSlots::new(slots);
-        Ok(positions)
+        let table = registry::open_table(services, component)?;
+        let mut columns = [0; N];
+        for (column, name) in columns.iter_mut().zip(names) {
+            *column = table.lock().column(name)?;
+        }
+        Ok(Self {
+            table,
+            columns,
+            targets: Mutex::default(),
+        })
     }
 
-    fn slot(&self, number: usize) -> Result<PositionSlot<N>, wal::Error> {
-        let open_counter = |what: &str| {
-            let name = format!("{}{number}:{what}", self.prefix);
-            self.wal.open_counter(&name)
-        };
-        let numbers: Result<Vec<wal::PersistentCounter>, _> =
-            self.names.into_iter().map(open_counter).collect();
-        Ok(PositionSlot {
-            key: open_counter("key")?,
-            numbers: numbers?
-                .try_into()
-                .unwrap_or_else(|_| unreachable!("there is one counter per name")),
-            given_to: 0,
-        })
+    fn numbers(&self, slot: &PositionSlot) -> [u64; N] {
+        self.columns.map(|column| slot.numbers[column].get())
     }
 
     /// Returns the position for `key`, which must not be 0.
@@ -147,71 +106,95 @@ impl<const N: usize> PositionStore<N> {
     /// # Errors
     /// Fails if the WAL cannot provide the counters.
     pub fn for_key(&self, key: u64) -> Result<TargetPosition<N>, wal::Error> {
-        let mut slots = self.slots.lock();
-        let slots = &mut *slots;
-        let at = match slots.by_key.get(&key) {
-            Some(at) => *at,
-            None => {
-                if slots.free.is_empty() {
-                    slots.free.push(slots.all.len());
-                    slots.all.push(self.slot(slots.all.len())?);
-                }
-                slots.free.pop().unwrap_or_default()
-            }
-        };
-        slots.by_key.insert(key, at);
-        slots.all[at].given_to = key;
+        let mut table = self.table.lock();
+        let slot = table.assign(key)?;
         Ok(TargetPosition {
-            slot: slots.all[at].clone(),
             key,
+            saved_key: slot.key.clone(),
+            numbers: self.columns.map(|column| slot.numbers[column].clone()),
+            _usage: slot.usage.clone(),
         })
+    }
+
+    /// Returns the position for `key`, and records the path at which to check that its file exists.
+    pub(crate) fn for_path(&self, key: u64, path: &str) -> Result<TargetPosition<N>, wal::Error> {
+        let position = self.for_key(key)?;
+        // The next run may have another working directory.
+        let absolute = std::path::absolute(path).ok();
+        let path = absolute
+            .as_deref()
+            .and_then(|path| path.to_str())
+            .unwrap_or(path);
+        if let Err(error) = self.table.lock().set_path(key, path) {
+            tracing::warn!(
+                path,
+                "failed to save a file's path, so its position will not expire: {error}"
+            );
+        }
+        Ok(position)
+    }
+
+    /// Returns the path that [`Self::for_path`] has recorded.
+    pub(crate) fn path(&self, key: u64) -> Option<String> {
+        self.table.lock().slots.get(&key)?.path()
+    }
+
+    /// Whether a [`TargetPosition`] for `key` exists.
+    pub(crate) fn is_in_use(&self, key: u64) -> bool {
+        let table = self.table.lock();
+        table
+            .slots
+            .get(&key)
+            .is_some_and(|slot| slot.usage.is_shared())
     }
 
     /// Returns the saved position for `key`, without assigning a slot.
     pub(crate) fn get(&self, key: u64) -> Option<[u64; N]> {
-        let slots = self.slots.lock();
-        let slot = &slots.all[*slots.by_key.get(&key)?];
-        (slot.key.get() == key).then(|| slot.get())
+        let table = self.table.lock();
+        let slot = table.slots.get(&key)?;
+        (slot.key.get() == key).then(|| self.numbers(slot))
     }
 
     /// Returns all saved positions with their keys.
     pub(crate) fn entries(&self) -> Vec<(u64, [u64; N])> {
-        let slots = self.slots.lock();
-        let entries = slots.all.iter().map(|slot| (slot.key.get(), slot.get()));
-        entries.filter(|(key, _)| *key != 0).collect()
+        let table = self.table.lock();
+        let saved = table.slots.iter().filter(|(_, slot)| slot.is_saved());
+        saved
+            .map(|(key, slot)| (*key, self.numbers(slot)))
+            .collect()
     }
 
-    /// Removes the store from the WAL. None of its positions may be in use.
-    pub(crate) fn delete_counters(&self) {
-        let count = std::mem::replace(&mut *self.slots.lock(), PositionSlots::new(Vec::new()))
-            .all
-            .len();
-        for slot in 0..count {
-            for name in ["key"].into_iter().chain(self.names) {
-                self.wal
-                    .remove_counter(&format!("{}{slot}:{name}", self.prefix), None);
-            }
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.lock().slots.is_empty()
+    }
+
+    /// Reports the keys of the component's targets, or `None` while some may be undiscovered. The
+    /// positions of other keys expire. Until the first report, none does.
+    pub fn set_targets(&self, keys: Option<HashSet<u64>>) {
+        let keys = keys.map(Arc::new);
+        let mut table = self.table.lock();
+        table.has_run = true;
+        table.targets = keys.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let previous = std::mem::replace(&mut *self.targets.lock(), keys.clone());
+        for key in previous.iter().chain(&keys).flat_map(|keys| keys.iter()) {
+            table.mark_used(*key);
         }
     }
 
     /// Removes the positions for which `keep` returns false.
     pub fn retain(&self, mut keep: impl FnMut(u64, [u64; N]) -> bool) {
-        let mut slots = self.slots.lock();
-        for at in 0..slots.all.len() {
-            let slot = &slots.all[at];
-            let key = slot.thing();
-            if key != 0 && !keep(key, slot.get()) {
-                slots.release(at);
-            }
+        let mut table = self.table.lock();
+        let slots = table.slots.iter();
+        let removed = slots.filter(|(key, slot)| !keep(**key, self.numbers(slot)));
+        let removed: Vec<u64> = removed.map(|(key, _)| *key).collect();
+        for key in removed {
+            table.release(key);
         }
     }
 
     /// Removes the position for `key`, which must no longer be in use.
     pub fn remove(&self, key: u64) {
-        let mut slots = self.slots.lock();
-        if let Some(&at) = slots.by_key.get(&key) {
-            slots.release(at);
-        }
+        self.table.lock().release(key);
     }
 
     /// Keeps only the `count` most recent positions of targets that no longer exist. The first
@@ -232,52 +215,17 @@ impl<const N: usize> PositionStore<N> {
     }
 }
 
-impl<const N: usize> PositionSlots<N> {
-    fn new(all: Vec<PositionSlot<N>>) -> Self {
-        let keys = all.iter().map(PositionSlot::thing).enumerate();
-        let (free, taken): (Vec<_>, Vec<_>) = keys.partition(|(_, key)| *key == 0);
-        Self {
-            by_key: taken.into_iter().map(|(at, key)| (key, at)).collect(),
-            free: free.into_iter().map(|(at, _)| at).rev().collect(),
-            all,
-        }
-    }
-
-    fn release(&mut self, at: usize) {
-        let slot = &mut self.all[at];
-        self.by_key.remove(&slot.thing());
-        for counter in slot.numbers.iter().chain([&slot.key]) {
-            counter.add(0_u64.wrapping_sub(counter.get()));
-        }
-        slot.given_to = 0;
-        self.free.push(at);
-    }
-}
-
-impl<const N: usize> PositionSlot<N> {
-    /// The key of the owning target, or 0.
-    fn thing(&self) -> u64 {
-        match self.given_to {
-            0 => self.key.get(),
-            key => key,
-        }
-    }
-
-    fn get(&self) -> [u64; N] {
-        self.numbers.each_ref().map(wal::PersistentCounter::get)
-    }
-}
-
 impl<const N: usize> TargetPosition<N> {
     /// Returns the position, or `None` if none was saved.
     pub fn get(&self) -> Option<[u64; N]> {
-        (self.slot.key.get() == self.key).then(|| self.slot.get())
+        (self.saved_key.get() == self.key)
+            .then(|| self.numbers.each_ref().map(wal::PersistentCounter::get))
     }
 
     /// Returns the counter increments that move the position to `wanted` when committed.
     pub fn to(&self, wanted: [u64; N]) -> Vec<(wal::PersistentCounter, u64)> {
-        let numbers = self.slot.numbers.iter().zip(wanted);
-        let changes = [(&self.slot.key, self.key)].into_iter().chain(numbers);
+        let numbers = self.numbers.iter().zip(wanted);
+        let changes = [(&self.saved_key, self.key)].into_iter().chain(numbers);
         let changes = changes.filter_map(|(counter, wanted)| {
             // WAL counters can only be incremented, but they wrap around.
             let change = wanted.wrapping_sub(counter.get());
@@ -295,19 +243,78 @@ impl<const N: usize> TargetPosition<N> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
+pub(crate) mod tests {
+    use engine::{batch::MemoryBudget, telemetry::LogHandle};
+
+    use tokio::time::{Duration, advance};
+
+    use super::{expiry::PositionExpiry, *};
+
+    fn start_process(directory: &std::path::Path) -> Services {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        services.open(wal::Wal::open(wal::Options::new(directory)).unwrap());
+        services
+    }
+
+    /// A run of Corten, for tests with a paused clock.
+    pub(crate) struct TestProcess {
+        pub(crate) services: Services,
+        expiry: PositionExpiry,
+        directory: tempfile::TempDir,
+    }
+
+    impl TestProcess {
+        pub(crate) fn start(configured: &[&str]) -> Self {
+            Self::start_in(tempfile::tempdir().unwrap(), configured)
+        }
+
+        fn start_in(directory: tempfile::TempDir, configured: &[&str]) -> Self {
+            let services = start_process(directory.path());
+            let ids = configured.iter().map(|id| Arc::from(*id));
+            services
+                .configured()
+                .replace(&Arc::default(), ids.collect());
+            Self {
+                expiry: PositionExpiry::new(services.clone()),
+                services,
+                directory,
+            }
+        }
+
+        /// Starts again after a month.
+        pub(crate) async fn restart(self, configured: &[&str]) -> Self {
+            self.services.wal().clone().close();
+            advance(Duration::from_secs(30 * 24 * 3600)).await;
+            Self::start_in(self.directory, configured)
+        }
+
+        pub(crate) async fn run_for_hours(&mut self, hours: u64) {
+            advance(Duration::from_secs(hours * 3600)).await;
+            self.expiry.check().unwrap();
+        }
+    }
+
+    /// The sorted names of the WAL's counters that belong to positions.
+    pub(crate) fn position_counters(services: &Services) -> Vec<String> {
+        let counters = services.wal().counters();
+        let names = counters.iter().map(|counter| counter.name().to_owned());
+        let mut names: Vec<String> = names
+            .filter(|name| name.starts_with(slots::PREFIX))
+            .collect();
+        names.sort();
+        names
+    }
 
     #[tokio::test]
     async fn positions_persist_and_slots_are_reused() {
         let directory = tempfile::tempdir().unwrap();
-        let open = async |wal: &wal::Wal, component: &str| {
-            let opened = PositionStore::open(wal, component, ["file", "offset"]);
+        let open = async |services: &Services, component: &str| {
+            let opened = PositionStore::open(services, component, ["file", "offset"]);
             opened.await.unwrap()
         };
 
-        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let positions = open(&wal, "a/b.c").await;
+        let services = start_process(directory.path());
+        let positions = open(&services, "a/b.c").await;
         let one = positions.for_key(7).unwrap();
         let two = positions.for_key(8).unwrap();
         assert_eq!((one.get(), two.get()), (None, None));
@@ -316,25 +323,27 @@ mod tests {
             assert_eq!(position.get(), Some(to));
             assert!(position.to(to).is_empty());
         }
-        wal.commit(Vec::new()).await.unwrap();
-        wal.close();
+        services.wal().clone().close();
 
-        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let positions = open(&wal, "a/b.c").await;
+        let services = start_process(directory.path());
+        let positions = open(&services, "a/b.c").await;
         assert_eq!(positions.for_key(7).unwrap().get(), Some([3, 4]));
         positions.retain(|key, _| key == 7);
         let new = positions.for_key(9).unwrap();
         assert_eq!(new.get(), None);
         assert_eq!(
-            new.slot.key.name(),
+            new.saved_key.name(),
             "position:a|b.c:1:key",
             "reuses the slot of key 8"
         );
-        assert_eq!(open(&wal, "other").await.for_key(7).unwrap().get(), None);
+        assert_eq!(
+            open(&services, "other").await.for_key(7).unwrap().get(),
+            None
+        );
         // A slot stays assigned even before a position is saved in it.
         assert_eq!(
-            positions.for_key(9).unwrap().slot.key.name(),
-            new.slot.key.name()
+            positions.for_key(9).unwrap().saved_key.name(),
+            new.saved_key.name()
         );
 
         for (key, time) in [(7, 70), (9, 90), (10, 100)] {
@@ -348,10 +357,13 @@ mod tests {
     #[tokio::test]
     async fn open_waits_for_commits_in_flight() {
         let directory = tempfile::tempdir().unwrap();
-        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let services = start_process(directory.path());
+        let wal = services.wal();
         let queue = wal.queue("lines", wal::QueueLimits::default()).unwrap();
         for offset in 1..=100 {
-            let positions = PositionStore::open(&wal, "a", ["offset"]).await.unwrap();
+            let positions = PositionStore::open(&services, "a", ["offset"])
+                .await
+                .unwrap();
             let position = positions.for_key(7).unwrap();
             let expected = (offset > 1).then_some([offset - 1]);
             assert_eq!(position.get(), expected);

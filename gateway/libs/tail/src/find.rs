@@ -789,13 +789,13 @@ fn resume_after<D: FileSystem>(
 }
 
 /// Whether a directory's name suggests that it holds rotated files.
-fn holds_rotated_files(directory: &Path) -> bool {
+pub(crate) fn holds_rotated_files(directory: &Path) -> bool {
     let name = directory.file_name().and_then(OsStr::to_str);
     name.is_some_and(names::holds_rotated_files)
 }
 
 /// Whether the file can be that of the position. A file created later only reuses the inode.
-fn is_file_of(stat: &FileStat, position: &ReadPosition) -> bool {
+pub(crate) fn is_file_of(stat: &FileStat, position: &ReadPosition) -> bool {
     let is_younger = stat.born.is_some_and(|born| born > position.time);
     stat.id == position.file && (position.time == 0 || !is_younger)
 }

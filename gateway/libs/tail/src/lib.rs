@@ -20,6 +20,7 @@ mod log;
 mod log_file;
 mod names;
 mod position;
+mod presence;
 mod registry;
 mod rotated;
 
@@ -29,4 +30,5 @@ pub use lines::LINE_BYTES_MAX;
 pub use log::{TailNotice, TailOptions, TailStart, TailedLine, Tailer};
 pub use log_file::ReadSize;
 pub use position::ReadPosition;
+pub use presence::PresenceCheck;
 pub use registry::{FileRegistry, LEFT_MAX};

@@ -219,9 +219,11 @@ impl graph::Component for Component {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
-        let wal = self.ctx.services().wal();
-        let positions = PositionStore::open(wal, self.ctx.id(), ["nanoseconds"]).await?;
-        let position = positions.for_key(xxh3_64(zone_id.as_bytes()).max(1))?;
+        let positions =
+            PositionStore::open(self.ctx.services(), self.ctx.id(), ["nanoseconds"]).await?;
+        let key = xxh3_64(zone_id.as_bytes()).max(1);
+        let position = positions.for_key(key)?;
+        positions.set_targets(Some([key].into()));
 
         let mut labeler = EntryLabeler::with_job(&self.ctx, labels, RelabelRules::default());
         labeler.begin();

@@ -222,10 +222,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let log = self.ctx.services().wal().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = &SharedState {
-            positions: PositionStore::open(&log, self.ctx.id(), NUMBER_NAMES).await?,
+            positions: PositionStore::open(self.ctx.services(), self.ctx.id(), NUMBER_NAMES)
+                .await?,
             inherited: InheritedPositions::load(&self.ctx, NUMBER_NAMES).await,
             imported: self.imported().await?,
             output: SourceOutput::to(&self.ctx, self.outputs.clone()),
@@ -327,7 +327,7 @@ impl Component {
 }
 
 impl SharedState {
-    /// Evicts the oldest positions of removed containers beyond the limit.
+    /// Lets the positions of removed containers expire, and evicts the oldest beyond the limit.
     fn evict_positions<'a>(&self, present: impl Iterator<Item = &'a String>, is_pending: bool) {
         let keys: BTreeSet<u64> = present.flat_map(|id| position_keys(id)).collect();
         let limit = if is_pending {
@@ -338,6 +338,8 @@ impl SharedState {
         // Each container has one position per stream.
         self.positions
             .retain_latest(2 * limit, |key| keys.contains(&key));
+        self.positions
+            .set_targets((!is_pending).then(|| keys.into_iter().collect()));
     }
 }
 

@@ -21,7 +21,7 @@ impl<const N: usize> InheritedPositions<N> {
         // Their last commits can still move positions. They have finished even if this one fails.
         let _ = wal.commit(Vec::new()).await;
         removed.inheritance(|| {
-            let positions = PositionStore::load_earliest(wal, removed.ids(), names);
+            let positions = PositionStore::load_earliest(ctx.services(), removed.ids(), names);
             Self(positions.unwrap_or_else(|error| {
                 tracing::error!(component = %ctx.id(), "failed to load the read positions of a removed source: {error}");
                 HashMap::new()

@@ -156,8 +156,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let log = self.ctx.services().wal().clone();
-        let positions = PositionStore::open(&log, self.ctx.id(), journal_cursor::NAMES).await?;
+        let positions =
+            PositionStore::open(self.ctx.services(), self.ctx.id(), journal_cursor::NAMES).await?;
         let position = positions.for_key(KEY)?;
         let known = position.get().map(JournalCursor);
         let start = match (known, &self.arguments.legacy_position) {

@@ -215,7 +215,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let positions = match state.positions.get() {
             Some(positions) => positions.clone(),
             None => {
-                let opened = PositionStore::open(services.wal(), ctx.id(), S::NAMES).await?;
+                let opened = PositionStore::open(services, ctx.id(), S::NAMES).await?;
                 state.positions.get_or_init(|| Arc::new(opened)).clone()
             }
         };
@@ -306,6 +306,8 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let undiscovered_max = if is_discovery_pending { TARGETS_MAX } else { 0 };
         self.positions
             .retain_latest(REMOVED_MAX + undiscovered_max, is_in_use);
+        let keys = (!is_discovery_pending).then(|| targets.keys().copied().collect());
+        self.positions.set_targets(keys);
         self.settle().await;
     }
 
@@ -618,7 +620,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
     fn left(&self, left: Result<(u64, HandoffOutcome), JoinError>) {
         match left {
             Ok((number, HandoffOutcome::Taken)) if !self.running.contains_key(&number) => {
-                self.positions.retain(|key, _| key != number);
+                self.positions.remove(number);
             }
             Ok((_, HandoffOutcome::Lost)) => {
                 tracing::warn!(

@@ -21,14 +21,7 @@ use crate::{
 };
 
 /// The names of the numbers of a position.
-pub(super) const NUMBER_NAMES: [&str; 5] = ["time", "file", "offset", "text", "line"];
-
-/// Number of removed files and paths whose positions are retained, in case discovery lost them
-/// temporarily.
-const GONE_MAX: usize = 10_000;
-
-/// The same while discovery has not answered. It also covers the most files that can be tailed.
-const PENDING_GONE_MAX: usize = GONE_MAX + super::logs::LOGS_MAX;
+pub(crate) const NUMBER_NAMES: [&str; 5] = ["time", "file", "offset", "text", "line"];
 
 /// The key that stores when the component first ran.
 pub(super) const FIRST_RUN: u64 = 1;
@@ -73,7 +66,7 @@ impl TailerKey {
     }
 }
 
-/// Encodes a position. The first number is a time, which is used to evict old positions.
+/// Encodes a position.
 pub fn numbers(read_position: &ReadPosition) -> [u64; 5] {
     [
         read_position.time,
@@ -100,7 +93,7 @@ pub(super) fn progress([time, _, offset, ..]: [u64; 5]) -> (u64, u64) {
 }
 
 /// The key of a file that is no longer read.
-fn finished_key(position: &ReadPosition) -> u64 {
+pub(super) fn finished_key(position: &ReadPosition) -> u64 {
     xxh64(&position.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1)
 }
 
@@ -114,7 +107,7 @@ impl FilePositions {
             (lease.positions(), Some(lease))
         } else {
             (
-                Arc::new(PositionStore::open(services.wal(), name, NUMBER_NAMES).await?),
+                Arc::new(PositionStore::open(services, name, NUMBER_NAMES).await?),
                 None,
             )
         };
@@ -156,7 +149,7 @@ impl FilePositions {
         from: &PositionStore<5>,
         key: &TailerKey,
     ) -> Result<bool, wal::Error> {
-        let own = self.positions.for_key(key.number())?;
+        let own = self.positions.for_path(key.number(), &key.path)?;
         let later = from
             .get(key.number())
             .filter(|other| Some(progress(*other)) > own.get().map(progress));
@@ -174,7 +167,9 @@ impl FilePositions {
             (key == finished_key(&position) && is_later).then_some(position)
         });
         let finished: Vec<ReadPosition> = finished.collect();
-        self.leave(finished.clone());
+        for position in &finished {
+            self.save_finished(from.path(finished_key(position)).as_deref(), position);
+        }
         (
             finished,
             from.get(LAST_SEARCH).map_or(u64::MAX, |[time, ..]| time),
@@ -188,7 +183,7 @@ impl FilePositions {
         key: &TailerKey,
         labels: &Labels,
     ) -> Result<TargetPosition<5>, wal::Error> {
-        let position = self.positions.for_key(key.number())?;
+        let position = self.positions.for_path(key.number(), &key.path)?;
         self.positions.remove(key.retired_number());
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
@@ -212,7 +207,7 @@ impl FilePositions {
         saved: Option<[u64; 5]>,
     ) -> Result<(), wal::Error> {
         if let Some(saved) = saved {
-            self.positions.for_key(key.number())?.set(saved);
+            self.positions.for_path(key.number(), &key.path)?.set(saved);
         }
         Ok(())
     }
@@ -225,13 +220,22 @@ impl FilePositions {
             .filter(|read_position| read_position.file != 0)
     }
 
-    /// Saves the positions of files that are no longer read.
-    pub(super) fn leave(&self, read_positions: Vec<ReadPosition>) {
+    /// Saves the positions of a log's files that are no longer read.
+    pub(super) fn leave(&self, key: &TailerKey, read_positions: &[ReadPosition]) {
         for read_position in read_positions {
-            match self.positions.for_key(finished_key(&read_position)) {
-                Ok(position) => position.set(numbers(&read_position)),
-                Err(error) => tracing::error!("failed to save a file position: {error}"),
-            }
+            self.save_finished(Some(&key.path), read_position);
+        }
+    }
+
+    fn save_finished(&self, log: Option<&str>, read_position: &ReadPosition) {
+        let key = finished_key(read_position);
+        let position = match log {
+            Some(log) => self.positions.for_path(key, log),
+            None => self.positions.for_key(key),
+        };
+        match position {
+            Ok(position) => position.set(numbers(read_position)),
+            Err(error) => tracing::error!("failed to save a file position: {error}"),
         }
     }
 
@@ -248,7 +252,7 @@ impl FilePositions {
 
     /// Records that a tailer has ended while another one goes on reading its path.
     pub(super) fn retire(&self, key: &TailerKey) {
-        match self.positions.for_key(key.retired_number()) {
+        match self.positions.for_path(key.retired_number(), &key.path) {
             Ok(marker) => marker.set([clock::nanoseconds(), 0, 0, 0, 0]),
             Err(error) => tracing::error!("failed to save a file position: {error}"),
         }
@@ -260,21 +264,11 @@ impl FilePositions {
             && self.positions.get(key.retired_number()).is_none()
     }
 
-    /// Evicts obsolete positions, keeping those of `keys`.
-    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>, is_pending: bool) {
-        let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();
-        there.extend([FIRST_RUN, LAST_SEARCH]);
-        let taken_over = std::mem::take(&mut *self.taken_over.lock());
-        if !taken_over.is_empty() {
-            self.positions.retain(|key, _| !taken_over.contains(&key));
+    /// Removes the positions in the older key format that have been migrated.
+    pub(super) fn remove_migrated(&self) {
+        for key in std::mem::take(&mut *self.taken_over.lock()) {
+            self.positions.remove(key);
         }
-        let limit = if is_pending {
-            PENDING_GONE_MAX
-        } else {
-            GONE_MAX
-        };
-        self.positions
-            .retain_latest(limit, |key| there.contains(&key));
     }
 
     /// Removes all positions and sets the time of the first run, for reuse by another reader.

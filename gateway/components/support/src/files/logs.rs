@@ -45,7 +45,7 @@ use super::{
 use crate::{clock, positions::PositionStore, targets::ListVersion};
 
 /// Maximum number of tailed files. Each holds an open file descriptor.
-pub(super) const LOGS_MAX: usize = 100_000;
+const LOGS_MAX: usize = 100_000;
 
 /// How many unused ranks of a path are searched for a position that is up to date.
 const RANKS_SEARCHED: usize = 16;
@@ -181,11 +181,7 @@ impl<S: TailSource> TailedFiles<S> {
         self.resolve_suspended().await?;
         self.apply_changes();
         self.begin().await?;
-        let in_use = self.wanted.keys().chain(self.running.keys());
-        self.source
-            .work()
-            .positions
-            .forget(in_use, origin == ListOrigin::PendingTargets);
+        self.source.work().positions.remove_migrated();
         if origin == ListOrigin::NewTargets {
             self.save_search_time();
         }

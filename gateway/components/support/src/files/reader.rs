@@ -585,7 +585,7 @@ impl<L: LineBuffer> TailedFile<L> {
         {
             self.position.set(numbers(&position));
         }
-        positions.leave(self.open.lines.take_finished());
+        positions.leave(&self.key, &self.open.lines.take_finished());
     }
 
     /// Logs the tailer's notices, and publishes its state if that has changed.

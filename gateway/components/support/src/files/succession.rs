@@ -22,7 +22,7 @@ use super::{
     file_positions::{FIRST_RUN, LAST_SEARCH, NUMBER_NAMES, TailerKey, progress},
     retained::{SuspendedFile, SuspendedFiles},
 };
-use crate::positions::{PositionStore, TargetPosition, stored_components};
+use crate::positions::{PositionStore, TargetPosition, may_be_configured, stored_components};
 
 const LOKI_PREFIX: &str = "loki.source.file.";
 const FILELOG_PREFIX: &str = "otelcol.receiver.filelog.";
@@ -125,15 +125,7 @@ impl FileSource {
         } else {
             self.name.clone()
         };
-        let configured = services.configured();
-        let is_loading = |module: &str| {
-            let is_expected = configured.contains(module)
-                || module == "remotecfg" && services.remote_graph().is_awaited();
-            is_expected && !configured.has_children(module)
-        };
-        let mut modules = id.match_indices('/').map(|(end, _)| &id[..end]);
-        !configured.contains(&id)
-            && (self.has_run.load(Ordering::Relaxed) || !modules.any(is_loading))
+        !may_be_configured(services, &id, self.has_run.load(Ordering::Relaxed))
     }
 
     fn stage(&self) -> SourceStage {
@@ -181,42 +173,45 @@ struct FileSources {
 }
 
 impl FileSources {
-    fn find_or_add(&mut self, wal: &wal::Wal, name: &str) -> Result<Arc<FileSource>, wal::Error> {
-        let lifetimes = match self.lifetimes.clone() {
-            Some(lifetimes) => lifetimes,
-            None => self.load(wal)?,
-        };
+    fn find_or_add(
+        &mut self,
+        services: &Services,
+        name: &str,
+    ) -> Result<Arc<FileSource>, wal::Error> {
+        let lifetimes = self.load(services)?;
         match self.by_name.get(name) {
             Some(source) => Ok(source.clone()),
-            None => self.add(wal, &lifetimes, name, 0),
+            None => self.add(services, &lifetimes, name),
         }
     }
 
-    fn load(&mut self, wal: &wal::Wal) -> Result<Arc<PositionStore<4>>, wal::Error> {
-        let stored = stored_components(wal);
-        let slots = stored.get(LIFETIMES).copied().unwrap_or_default();
+    /// Reads the sources from the WAL, once. Returns the store of their lifetimes.
+    fn load(&mut self, services: &Services) -> Result<Arc<PositionStore<4>>, wal::Error> {
+        if let Some(lifetimes) = &self.lifetimes {
+            return Ok(lifetimes.clone());
+        }
         let names = ["added", "removed", "absent_since", "is_filelog"];
-        let lifetimes = PositionStore::load(wal, LIFETIMES, names, slots)?;
-        for (name, slots) in stored
-            .iter()
-            .filter(|(name, _)| source_type(name).is_some())
-        {
-            let lifetime = self.add(wal, &lifetimes, name, *slots)?.lifetime();
+        let lifetimes = PositionStore::load(services, LIFETIMES, names)?;
+        let mut stored = stored_components(services)?;
+        stored.retain(|name| source_type(name).is_some());
+        for name in &stored {
+            let lifetime = self.add(services, &lifetimes, name)?.lifetime();
             self.generation = self.generation.max(lifetime.added).max(lifetime.removed);
         }
+        let keys: BTreeSet<u64> = stored.iter().map(|name| lifetime_key(name)).collect();
+        lifetimes.retain(|key, _| keys.contains(&key));
         Ok(self.lifetimes.insert(Arc::new(lifetimes)).clone())
     }
 
     fn add(
         &mut self,
-        wal: &wal::Wal,
+        services: &Services,
         lifetimes: &PositionStore<4>,
         name: &str,
-        slots: usize,
     ) -> Result<Arc<FileSource>, wal::Error> {
         let source = Arc::new(FileSource {
             name: name.to_owned(),
-            positions: Arc::new(PositionStore::load(wal, name, NUMBER_NAMES, slots)?),
+            positions: Arc::new(PositionStore::load(services, name, NUMBER_NAMES)?),
             lifetime: lifetimes.for_key(lifetime_key(name))?,
             lease: Arc::new(Semaphore::new(1)),
             is_awaited: AtomicBool::new(false),
@@ -261,12 +256,37 @@ impl FileSources {
             .collect();
         removed.sort_unstable();
         for (_, name) in removed.iter().rev().skip(count) {
-            if let (Some(source), Some(lifetimes)) = (self.by_name.remove(name), &self.lifetimes) {
-                source.positions.delete_counters();
-                lifetimes.remove(lifetime_key(name));
-            }
+            self.remove(name);
         }
     }
+
+    fn remove(&mut self, name: &str) {
+        if let (Some(source), Some(lifetimes)) = (self.by_name.remove(name), &self.lifetimes) {
+            source.positions.retain(|_, _| false);
+            lifetimes.remove(lifetime_key(name));
+        }
+    }
+}
+
+/// Removes the records of the sources whose positions have all expired.
+pub(crate) fn remove_empty_sources(services: &Services) -> Result<(), wal::Error> {
+    let all: Arc<Mutex<FileSources>> = services.shared_state();
+    let mut all = all.lock();
+    if all.lifetimes.is_none()
+        && stored_components(services)?
+            .iter()
+            .any(|name| name == LIFETIMES)
+    {
+        all.load(services)?;
+    }
+    let sources = all.by_name.values();
+    let empty =
+        sources.filter(|source| Arc::strong_count(source) == 1 && source.positions.is_empty());
+    let empty: Vec<String> = empty.map(|source| source.name.clone()).collect();
+    for name in empty {
+        all.remove(&name);
+    }
+    Ok(())
 }
 
 /// The removed source from which a file's position can be copied.
@@ -293,7 +313,7 @@ impl SourceLease {
         name: &str,
     ) -> Result<Self, ComponentError> {
         let all: Arc<Mutex<FileSources>> = services.shared_state();
-        let source = all.lock().find_or_add(services.wal(), name)?;
+        let source = all.lock().find_or_add(services, name)?;
         source.is_awaited.store(true, Ordering::Relaxed);
         let permit =
             tokio::time::timeout(LEASE_TIMEOUT, source.lease.clone().acquire_owned()).await;

@@ -89,7 +89,7 @@ impl RecordConverter {
         settings: ConverterSettings,
     ) -> Result<Self, ComponentError> {
         let names = ["committed", "taken"];
-        let positions = PositionStore::open(ctx.services().wal(), ctx.id(), names).await?;
+        let positions = PositionStore::open(ctx.services(), ctx.id(), names).await?;
         Ok(Self {
             ctx: ctx.clone(),
             topic_states: ctx.states().publisher(),
@@ -111,6 +111,10 @@ impl RecordConverter {
 
     fn state(&self) -> parking_lot::MutexGuard<'_, ConverterState> {
         self.state.lock()
+    }
+
+    fn position_key(&self, PartitionId { topic, number }: &PartitionId) -> u64 {
+        xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes()).max(1)
     }
 
     /// Returns the WAL metadata updates that move a partition's position to `next`.
@@ -216,7 +220,17 @@ fn entry_labels(
 
 impl RecordHandler for RecordConverter {
     fn assigned(&self, member: &str, partitions: &[PartitionId]) {
-        self.state().member = member.to_owned();
+        let mut state = self.state();
+        state.member = member.to_owned();
+        state
+            .positions
+            .retain(|partition, _| partitions.contains(partition));
+        drop(state);
+        let keys = partitions
+            .iter()
+            .map(|partition| self.position_key(partition));
+        self.positions.set_targets(Some(keys.collect()));
+
         let partitions = partitions.len();
         tracing::info!(partitions, member, "joined the consumer group");
         self.ctx.report(Health::healthy(format!(
@@ -225,9 +239,7 @@ impl RecordHandler for RecordConverter {
     }
 
     fn start(&self, partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
-        let PartitionId { topic, number } = partition;
-        let key = xxh3_64(format!("{}\0{topic}\0{number}", self.group).as_bytes());
-        match self.positions.for_key(key.max(1)) {
+        match self.positions.for_key(self.position_key(partition)) {
             Ok(position) => {
                 let start = resume_offset(committed, position.get());
                 self.state().positions.insert(partition.clone(), position);

@@ -136,7 +136,7 @@ impl Component {
         self.ctx
             .report(Health::healthy("the first poll is in progress"));
         let positions = PositionStore::open(
-            self.ctx.services().wal(),
+            self.ctx.services(),
             self.ctx.id(),
             ["checkpoint", "ingestion"],
         )
@@ -183,6 +183,7 @@ impl Component {
             .map(|selection| (client.key(selection), selection))
             .collect();
         positions.retain_latest(UNUSED_CHECKPOINTS_MAX, |key| selections.contains_key(&key));
+        positions.set_targets(Some(selections.keys().copied().collect()));
         *overlaps = selections
             .keys()
             .map(|key| (*key, overlaps.remove(key).flatten()))

@@ -169,10 +169,13 @@ impl Component {
     }
 
     async fn replay(&self) -> Result<(), ComponentError> {
-        let wal = self.ctx.services().wal();
         let id = self.replay_id();
-        let positions =
-            PositionStore::open(wal, self.ctx.id(), ["partition", "object", "skipped"]).await?;
+        let positions = PositionStore::open(
+            self.ctx.services(),
+            self.ctx.id(),
+            ["partition", "object", "skipped"],
+        )
+        .await?;
         positions.retain(|other, _| other == id);
         let position = positions.for_key(id)?;
 

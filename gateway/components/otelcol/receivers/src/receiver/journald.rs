@@ -184,12 +184,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let positions = PositionStore::open(
-            self.ctx.services().wal(),
-            self.ctx.id(),
-            journal_cursor::NAMES,
-        )
-        .await?;
+        let positions =
+            PositionStore::open(self.ctx.services(), self.ctx.id(), journal_cursor::NAMES).await?;
         let position = positions.for_key(CURSOR_KEY)?;
         let saved_time = positions.for_key(FIRST_RUN_KEY)?;
         let first_run = saved_time

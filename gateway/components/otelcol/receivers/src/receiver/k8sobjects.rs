@@ -231,7 +231,7 @@ impl Component {
             ctx: self.ctx.clone(),
         });
         let positions =
-            PositionStore::open(self.ctx.services().wal(), self.ctx.id(), ["version"]).await?;
+            PositionStore::open(self.ctx.services(), self.ctx.id(), ["version"]).await?;
         let selections = self.selections();
         let mut readers = Vec::new();
         positions.retain(|key, _| selections.contains_key(&key));

@@ -112,8 +112,7 @@ impl QueueImporter<'_> {
             return Ok(());
         };
 
-        let wal = self.ctx.services().wal();
-        let positions = PositionStore::open(wal, self.ctx.id(), ["unsent"]).await?;
+        let positions = PositionStore::open(self.ctx.services(), self.ctx.id(), ["unsent"]).await?;
         let key = xxh64(path.as_os_str().as_encoded_bytes(), 0).max(1);
         let position = positions.for_key(key)?;
         let imported = position.get().map_or(0, |[imported]| imported);

@@ -125,6 +125,6 @@ async fn replacements_inherit_the_last_search_and_old_sources_are_evicted() {
         .shared_state::<Mutex<FileSources>>()
         .lock()
         .evict_removed(1);
-    let stored = stored_components(services.wal());
-    assert_eq!(ids.map(|id| stored.contains_key(&id)), [false, true, true]);
+    let stored = stored_components(&services).unwrap();
+    assert_eq!(ids.map(|id| stored.contains(&id)), [false, true, true]);
 }

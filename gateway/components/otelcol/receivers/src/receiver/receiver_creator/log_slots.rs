@@ -1,6 +1,6 @@
 //! Assigns each container a numbered store for its read positions.
 //!
-//! WAL counters cannot be deleted, so the stores of deleted pods are reused.
+//! The stores of deleted pods are reused, so that their number stays small.
 
 use std::collections::HashSet;
 
@@ -28,8 +28,7 @@ impl LogSlots {
         ctx: &ComponentContext,
         inherited: Option<u64>,
     ) -> Result<Self, ComponentError> {
-        let assignments =
-            PositionStore::open(ctx.services().wal(), ctx.id(), ["slot", "pod"]).await?;
+        let assignments = PositionStore::open(ctx.services(), ctx.id(), ["slot", "pod"]).await?;
         let entry = assignments.for_key(FIRST_RUN)?;
         let first_run = entry
             .get()
