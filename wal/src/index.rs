@@ -18,6 +18,7 @@ pub(crate) mod counts;
 pub(crate) mod cursors;
 pub(crate) mod dedup;
 pub(crate) mod dispatch;
+mod drain_credit;
 pub(crate) mod ledger;
 pub(crate) mod pool;
 pub(crate) mod state;

@@ -29,6 +29,7 @@ pub mod offline;
 mod options;
 mod park_hook;
 mod recovery;
+mod shared_disk;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -54,3 +55,4 @@ pub use options::{
 pub use park_hook::on_thread_park;
 pub use recovery::Recovery;
 pub use recovery::corruption::Corruption;
+pub use shared_disk::{FreeSpace, GUARANTEED_BYTES, SharedDiskLimits};

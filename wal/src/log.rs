@@ -16,6 +16,7 @@ pub(crate) mod reader;
 pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
+mod shared_disk_admission;
 pub(crate) mod stats;
 pub(crate) mod sync_schedule;
 mod watermark_writer;
@@ -49,6 +50,7 @@ use crate::log::stats::{QueueStats, WalStats};
 use crate::log::writer::{WalWriter, WriterJob};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
 use crate::recovery::{self, RecoveredWal, Recovery};
+use crate::shared_disk::{GUARANTEED_BYTES, SharedDiskLimits, SharedDiskSpace};
 use crate::store::RocksStore;
 use crate::store::disk;
 use crate::store::lock::DirectoryLock;
@@ -99,6 +101,11 @@ impl Wal {
     /// Opens or creates a WAL. This blocks, for a time that does not depend on the size of the
     /// backlog.
     pub fn open(options: Options) -> Result<Self, OpenError> {
+        Self::open_with_limits(options, SharedDiskLimits::default())
+    }
+
+    /// Like [`Wal::open`], with limits that apply if the file system is shared.
+    pub fn open_with_limits(options: Options, limits: SharedDiskLimits) -> Result<Self, OpenError> {
         let RecoveredWal {
             store,
             appender,
@@ -111,11 +118,13 @@ impl Wal {
         } = recovery::open(&options, appender::SegmentAppender::open)?;
         let path = options.path.clone();
         recovery::restrict_access(&path);
+        let limits = limits.applicable_to(&options);
 
         let first_sequence = index.visible;
         let (inbox, jobs) = mpsc::channel();
         let shared = Arc::new(SharedState::new(
             options,
+            limits,
             index,
             store,
             read_watermark,
@@ -166,6 +175,20 @@ impl Wal {
     /// The limit on pending bytes, if there is one.
     pub fn budget_bytes(&self) -> Option<u64> {
         self.inner.shared.options.budget_bytes
+    }
+
+    /// The limits for a shared file system that apply. There are none on a dedicated volume.
+    pub fn shared_disk_limits(&self) -> SharedDiskLimits {
+        self.inner.shared.shared_disk
+    }
+
+    /// Whether the queues have only [`GUARANTEED_BYTES`], because more would leave less than
+    /// [`SharedDiskLimits::min_free`].
+    pub fn has_only_guaranteed_space(&self) -> bool {
+        let budget = self.budget_bytes();
+        let is_limiting = |space: SharedDiskSpace| space.is_only_guaranteed(self.pending_bytes());
+        budget.is_none_or(|budget| budget > GUARANTEED_BYTES)
+            && self.shared_disk_space().is_some_and(is_limiting)
     }
 
     /// The approximate maximum memory use.
@@ -587,12 +610,20 @@ impl Wal {
         }
     }
 
-    /// The smaller of the remaining budget and the usable disk space.
+    /// The least of the remaining budget, the usable disk space and the space on a shared disk.
     fn room_bytes(&self, pending_bytes: u64) -> Option<u64> {
         let options = &self.inner.shared.options;
         let budget = options.budget_bytes;
         let budget = budget.map(|budget| budget.saturating_sub(pending_bytes));
-        budget.into_iter().chain(disk::usable_bytes(options)).min()
+        let shared_disk = self.shared_disk_space();
+        let shared_disk = shared_disk.map(|space| space.free_bytes(pending_bytes));
+        let limits = [budget, disk::usable_bytes(options), shared_disk];
+        limits.into_iter().flatten().min()
+    }
+
+    fn shared_disk_space(&self) -> Option<SharedDiskSpace> {
+        let shared = &self.inner.shared;
+        shared.shared_disk_space(|| disk::read_usage(&shared.options.path))
     }
 
     pub(crate) fn shared(&self) -> &SharedState {

@@ -76,7 +76,7 @@ pub struct QueueLimits {
 pub struct Options {
     /// The WAL directory. It is created if missing and used by one process at a time.
     pub path: PathBuf,
-    /// The limit on pending bytes in the whole WAL. With `None`, only `disk_reserve_bytes` applies.
+    /// The limit on pending bytes in the whole WAL. See also [`crate::SharedDiskLimits`].
     pub budget_bytes: Option<u64>,
     /// The policy when `budget_bytes` is reached.
     pub policy: Policy,

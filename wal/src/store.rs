@@ -16,6 +16,7 @@ pub(crate) mod identity;
 pub(crate) mod lock;
 pub(crate) mod manifest_watermark;
 pub(crate) mod metadata_backup;
+pub(crate) mod mounts;
 pub(crate) mod read_watermark;
 pub(crate) mod scan;
 pub(crate) mod tuning;

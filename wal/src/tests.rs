@@ -18,6 +18,7 @@ mod offline;
 mod once;
 mod power;
 mod segments;
+mod shared_disk;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,7 @@ use crate::format::metadata::QueueProgress;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::cursors::{StreamCursor, StreamCursors};
+use crate::index::drain_credit::DrainCredit;
 use crate::index::ledger::{Outcome, QueueLedger};
 use crate::index::pool::Pool;
 use crate::index::tail::TailCache;
@@ -54,6 +55,7 @@ pub(crate) struct QueueState {
     pub(crate) replayed: u64,
     /// Stored bytes delivered since the WAL was opened.
     pub(crate) delivered_bytes: u64,
+    pub(crate) drain_credit: DrainCredit,
     pub(crate) window: AckWindow,
     /// Records that were acknowledged above the cursor before a restart, in order. They are
     /// acknowledged again when the reader reaches them, without being dispatched.
@@ -91,6 +93,7 @@ impl QueueState {
             unread_ms: None,
             replayed: 0,
             delivered_bytes: 0,
+            drain_credit: DrainCredit::default(),
             window: AckWindow::default(),
             acked_before: Vec::new(),
             saved_acks: Box::default(),

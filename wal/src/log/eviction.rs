@@ -23,6 +23,9 @@ use crate::options::{Policy, QueueLimits};
 /// Minimum bytes dropped at once, so that a full queue is not read for every commit.
 const DROP_BYTES: u64 = 1 << 20;
 
+/// The same where the excess is saved for later commits.
+const DROP_BYTES_MIN: u64 = 16 << 10;
+
 /// At most one part in this many of a budget is dropped at once, so that one record does not empty
 /// a small queue.
 const DROP_PART: u64 = 8;
@@ -116,7 +119,7 @@ impl WalWriter {
                 .index()
                 .admit(group, submission, &compensated, now_ms)
             {
-                Ok(()) => return Ok(()),
+                Ok(()) => break,
                 Err(refusal) => refusal,
             };
 
@@ -136,6 +139,12 @@ impl WalWriter {
             }
             group.measure(&self.shared.index());
         }
+
+        // A commit that has replaced older records does not grow the WAL.
+        if !compensated.is_empty() {
+            return Ok(());
+        }
+        self.admit_on_shared_disk(group, submission)
     }
 
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
@@ -190,10 +199,11 @@ impl WalWriter {
             return Ok(());
         };
         let is_expendable = queue.expendable_in.is_some();
-        let pool = queue.pool.clone().or_else(|| queue.expendable_in.clone());
-        let evicts_any_pool = is_short_of_space(bytes, index.expendable_bytes(None), group);
+        let pool = queue.share_pool().cloned();
+        let free = group.free_bytes();
+        let evicts_any_pool = is_short_of_space(bytes, index.expendable_bytes(None), free, group);
         let evicts_orphans =
-            !is_expendable && is_short_of_space(bytes, index.orphaned_bytes(), group);
+            !is_expendable && is_short_of_space(bytes, index.orphaned_bytes(), free, group);
         drop(index);
 
         let pool = pool.filter(|_| !evicts_any_pool);
@@ -222,29 +232,51 @@ impl WalWriter {
     /// Drops the oldest records of the largest expendable queues of one pool, or of all. Returns
     /// whether that freed `bytes`.
     pub(crate) fn evict_expendable(&self, pool: Option<&Pool>, bytes: u64) -> bool {
+        self.drop_expendable(pool, bytes, DROP_BYTES) >= bytes
+    }
+
+    /// Like [`Self::evict_expendable`], in steps of about `step_bytes`. Returns the freed bytes.
+    pub(crate) fn drop_expendable(&self, pool: Option<&Pool>, bytes: u64, step_bytes: u64) -> u64 {
+        let step_bytes = step_bytes.clamp(DROP_BYTES_MIN, DROP_BYTES);
         let mut freed = 0;
         while freed < bytes {
             let index = self.shared.index();
             let Some((id, held_bytes)) = index.largest_expendable(pool) else {
-                return false;
+                break;
             };
             let bytes_before = index.expendable_bytes(pool);
             drop(index);
 
             // Dropping records is pointless if the commit is refused all the same.
             if freed + bytes_before < bytes {
-                return false;
+                break;
             }
 
             let mut plan = EvictionPlan::for_wal(bytes);
-            plan.amount.bytes = (held_bytes / DROP_PART).clamp(1, DROP_BYTES);
+            plan.amount.bytes = (held_bytes / DROP_PART).clamp(1, step_bytes);
             if !self.drop_oldest(id, plan) {
-                return false;
+                break;
             }
             self.shared.schedule_progress_write();
             freed += bytes_before.saturating_sub(self.shared.index().expendable_bytes(pool));
         }
-        true
+        freed
+    }
+
+    /// Drops about `bytes` to make space in a queue, if its policy allows that. Returns the dropped
+    /// bytes.
+    pub(crate) fn drop_oldest_for(&self, id: u32, bytes: u64) -> u64 {
+        let victims = self.shared.index().eviction_candidates(id);
+        let mut dropped = 0;
+        for victim in victims {
+            let mut plan = EvictionPlan::for_wal(bytes);
+            plan.amount.bytes = (bytes - dropped).max(DROP_BYTES_MIN);
+            dropped += self.drop_planned(victim, plan).bytes;
+            if dropped >= bytes {
+                break;
+            }
+        }
+        dropped
     }
 
     /// Drops the oldest records of an orphaned queue. Returns whether that freed `bytes`.
@@ -298,6 +330,10 @@ impl WalWriter {
 
     /// Drops a queue's oldest undispatched records. Returns false if there were none.
     fn drop_oldest(&self, id: u32, plan: EvictionPlan) -> bool {
+        self.drop_planned(id, plan).records > 0
+    }
+
+    fn drop_planned(&self, id: u32, plan: EvictionPlan) -> Counts {
         let mut dropped = Counts::default();
         self.drop_while(id, plan.reason, |stored| {
             let should_drop = dropped.bytes < plan.amount.bytes
@@ -308,7 +344,7 @@ impl WalWriter {
             }
             should_drop
         });
-        dropped.records > 0
+        dropped
     }
 
     /// Drops a queue's undispatched records, oldest first, while `should_drop` returns true.

@@ -79,6 +79,10 @@ impl UsageByPool {
         self.pools.get(pool).copied().unwrap_or_default()
     }
 
+    pub(crate) fn destinations(&self) -> u64 {
+        self.destinations
+    }
+
     fn headroom_of(&self, pool: &Pool) -> f64 {
         match pool {
             Pool::Destination(_) => headroom(self.destinations),
@@ -114,9 +118,21 @@ fn allowed_bytes(free: u64, held: u64, headroom: f64) -> u64 {
 /// Whether a commit of `bytes` justifies evicting queues of other pools that hold `evictable` bytes:
 /// the WAL is nearly full, or they hold more than is free. A share can be used up while most of the
 /// WAL is free.
-pub(crate) fn is_short_of_space(bytes: u64, evictable: u64, group: &CommitGroup) -> bool {
-    let capacity = group.free_bytes().saturating_add(group.live_bytes_max());
-    group.free_bytes().saturating_sub(bytes) <= evictable.max(capacity / NEARLY_FULL_DIVISOR)
+pub(crate) fn is_short_of_space(
+    bytes: u64,
+    evictable: u64,
+    free: u64,
+    group: &CommitGroup,
+) -> bool {
+    let capacity = free.saturating_add(group.live_bytes_max());
+    free.saturating_sub(bytes) <= evictable.max(capacity / NEARLY_FULL_DIVISOR)
+}
+
+impl QueueState {
+    /// The pool whose share the queue uses, as a member or as an expendable queue.
+    pub(crate) fn share_pool(&self) -> Option<&Pool> {
+        self.pool.as_ref().or(self.expendable_in.as_ref())
+    }
 }
 
 impl WalIndex {
@@ -127,33 +143,32 @@ impl WalIndex {
         group.usage.insert(usage)
     }
 
-    /// Whether a queue's share has space for `bytes` more. A queue outside any pool has no share
-    /// to exceed.
+    /// Whether a queue's share has space for `bytes` more while `free` bytes are free. A queue
+    /// outside any pool has no share to exceed.
     pub(crate) fn fits_share(
         &self,
         id: u32,
         bytes: u64,
         is_transfer: bool,
+        free: u64,
         group: &mut CommitGroup,
     ) -> bool {
         let Some(queue) = self.queue(id) else {
             return true;
         };
-        let Some(pool) = queue.pool.as_ref().or(queue.expendable_in.as_ref()) else {
+        let Some(pool) = queue.share_pool() else {
             return true;
         };
 
-        let free = group.free_bytes();
         // With the largest headroom at both levels, the allowance is (free - 3 * held) / 4.
         if group.live_bytes_max().saturating_add(bytes) <= free / 4 {
             return true;
         }
         if queue.expendable_in.is_some() {
-            return self.fits_free_share(pool, bytes, group);
+            return self.fits_free_share(pool, bytes, free, group);
         }
 
-        let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
-        let held = held_by((id, queue)) + self.stream_sibling(queue).map_or(0, held_by);
+        let held = self.held_with_sibling(id, queue, group);
         // A transfer frees its source, so refusing all of them would deadlock a full WAL.
         if is_transfer && (held == 0 || *pool == Pool::Staging && held + bytes <= free) {
             return true;
@@ -176,8 +191,7 @@ impl WalIndex {
     }
 
     /// Whether a pool's share has space for `bytes` more in its expendable queues.
-    fn fits_free_share(&self, pool: &Pool, bytes: u64, group: &mut CommitGroup) -> bool {
-        let free = group.free_bytes();
+    fn fits_free_share(&self, pool: &Pool, bytes: u64, free: u64, group: &mut CommitGroup) -> bool {
         let expendable = self.expendable_bytes(Some(pool));
         // The first records may replace those of a member that has used up the share.
         if expendable < bytes {
@@ -252,6 +266,17 @@ impl WalIndex {
         let orphans = orphans.filter(|(_, queue)| holds_space(queue));
         let oldest = orphans.min_by_key(|(_, queue)| queue.cursor());
         oldest.map(|(id, _)| *id)
+    }
+
+    /// Bytes above the cursors of a queue and its sibling, including those in `group`.
+    pub(crate) fn held_with_sibling(
+        &self,
+        id: u32,
+        queue: &QueueState,
+        group: &CommitGroup,
+    ) -> u64 {
+        let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
+        held_by((id, queue)) + self.stream_sibling(queue).map_or(0, held_by)
     }
 
     /// Bytes above a queue's cursor.

@@ -20,6 +20,7 @@ use crate::log::fair_share::UsageByPool;
 use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
 use crate::options::{Options, Policy, QueueLimits};
+use crate::shared_disk::SharedDiskSpace;
 
 /// One caller's commit.
 pub(crate) struct CommitSubmission {
@@ -43,16 +44,20 @@ impl CommitSubmission {
         appends.map(|(_, record)| record.counts().bytes).sum()
     }
 
+    /// The queues of all records.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &Queue> {
+        self.appends.iter().flat_map(|(queues, _)| queues.queues())
+    }
+
     /// Whether a queue's older records may be dropped to make space for this commit.
     pub(crate) fn may_evict(&self) -> bool {
-        let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
-        queues.all(|queue| queue.admission != AdmissionMode::Move)
+        self.queues()
+            .all(|queue| queue.admission != AdmissionMode::Move)
     }
 
     /// The error for a commit to a removed queue.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
-        let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
-        let queue = queues.find(|queue| queue.id == id);
+        let queue = self.queues().find(|queue| queue.id == id);
         let queue = queue.map_or_else(String::new, |queue| queue.name.to_string());
         CommitError::QueueRemoved { queue }
     }
@@ -79,6 +84,8 @@ pub(crate) struct CommitGroup {
     budget_bytes: Option<u64>,
     /// Free disk space above the reserve, before this group is written.
     disk_bytes: u64,
+    /// The space within the limits for a shared file system, before this group is written.
+    pub(crate) shared_disk: Option<SharedDiskSpace>,
     pub(crate) usage: Option<UsageByPool>,
 }
 
@@ -104,14 +111,19 @@ impl CommitGroup {
         index: &WalIndex,
         options: &Options,
         disk_bytes: u64,
+        shared_disk: Option<SharedDiskSpace>,
         live_bytes_max: Option<u64>,
     ) -> Self {
-        let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
+        let is_enough = |bytes: &u64| {
+            let free = shared_disk.map_or(u64::MAX, |space| space.free_bytes(*bytes));
+            options.budget_bytes.is_none() && *bytes < disk_bytes.min(free) / 8
+        };
         let estimate = live_bytes_max.filter(is_enough);
         Self {
             live_bytes: estimate.unwrap_or_else(|| index.live_bytes()),
             budget_bytes: options.budget_bytes,
             disk_bytes,
+            shared_disk,
             ..Self::default()
         }
     }
@@ -131,6 +143,11 @@ impl CommitGroup {
         let budget = self.budget_bytes.unwrap_or(u64::MAX);
         let disk = self.disk_bytes.saturating_sub(self.bytes);
         disk.min(budget.saturating_sub(self.live_bytes))
+    }
+
+    /// Bytes that a shared file system has space for after this group.
+    pub(crate) fn free_bytes_within(&self, space: SharedDiskSpace) -> u64 {
+        space.after_writing(self.bytes).free_bytes(self.live_bytes)
     }
 
     pub(crate) fn added_to(&self, id: u32) -> Counts {
@@ -192,7 +209,7 @@ impl WalIndex {
         for (queues, record) in appends {
             for &Queue { id, admission, .. } in queues.queues() {
                 let queue = self.queue(id).ok_or(CommitRefusal::Removed { id })?;
-                needs_budget |= queue.pool.is_none() && queue.expendable_in.is_none();
+                needs_budget |= queue.share_pool().is_none();
                 match (admission, appends.len()) {
                     (AdmissionMode::Unlimited, _) => {}
                     // Most commits have one append, and need no totals.
@@ -206,10 +223,10 @@ impl WalIndex {
             self.admit_queue(id, requested, group, now_ms)?;
         }
 
-        for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
+        let free = group.free_bytes();
+        for &Queue { id, admission, .. } in submission.queues() {
             let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
-            let is_transfer = matches!(admission, AdmissionMode::Transfer | AdmissionMode::Move);
-            if !is_exempt && !self.fits_share(id, bytes, is_transfer, group) {
+            if !is_exempt && !self.fits_share(id, bytes, admission.is_transfer(), free, group) {
                 return Err(CommitRefusal::Share { id });
             }
         }

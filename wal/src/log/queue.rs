@@ -61,6 +61,13 @@ pub(crate) enum AdmissionMode {
     Unlimited,
 }
 
+impl AdmissionMode {
+    /// Whether the records leave another queue of the same WAL.
+    pub(crate) fn is_transfer(self) -> bool {
+        matches!(self, Self::Transfer | Self::Move)
+    }
+}
+
 impl Queue {
     /// The queue's name.
     pub fn name(&self) -> &str {

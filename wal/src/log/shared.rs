@@ -15,7 +15,9 @@ use crate::log::metrics::WalMetrics;
 use crate::log::watermark_writer::PendingWatermarks;
 use crate::log::writer::WriterJob;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
+use crate::shared_disk::{SharedDiskLimits, SharedDiskSpace};
 use crate::store::RocksStore;
+use crate::store::disk::DiskUsage;
 use crate::store::read_watermark::ReadWatermark;
 
 /// Polling interval while waiting for a reader to finish its chunk.
@@ -23,6 +25,8 @@ const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) struct SharedState {
     pub(crate) options: Options,
+    /// Empty on a dedicated volume.
+    pub(crate) shared_disk: SharedDiskLimits,
     /// This lock is poisoned by a panic, so that a partly updated index is never used.
     index: std::sync::Mutex<WalIndex>,
     /// `None` while the store is being reopened, and after the WAL is closed.
@@ -56,6 +60,7 @@ impl RefUnwindSafe for SharedState {}
 impl SharedState {
     pub(crate) fn new(
         options: Options,
+        shared_disk: SharedDiskLimits,
         index: WalIndex,
         store: RocksStore,
         read_watermark: ReadWatermark,
@@ -63,6 +68,7 @@ impl SharedState {
     ) -> Self {
         Self {
             options,
+            shared_disk,
             index: std::sync::Mutex::new(index),
             store: Mutex::new(Some(Arc::new(store))),
             inbox,
@@ -80,6 +86,18 @@ impl SharedState {
             counters_scheduled: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
+    }
+
+    /// The space within the limits for a shared file system, if any apply.
+    pub(crate) fn shared_disk_space(
+        &self,
+        disk: impl FnOnce() -> Option<DiskUsage>,
+    ) -> Option<SharedDiskSpace> {
+        if self.shared_disk.is_empty() {
+            return None;
+        }
+        let buffered_bytes = self.store().map_or(0, |store| store.buffer().bytes());
+        Some(self.shared_disk.space(disk(), buffered_bytes))
     }
 
     /// Locks the index. It never waits or does I/O, so the lock is held for microseconds.

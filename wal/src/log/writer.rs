@@ -26,6 +26,7 @@ use crate::log::linger::LingerDeadline;
 use crate::log::metrics::WalMetrics;
 use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
+use crate::log::shared_disk_admission::EvictionSurplus;
 use crate::log::stats::QueueStats;
 use crate::options::{COUNTS_DELAY, FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::park_hook::{PARK_INTERVAL, run_park_hook};
@@ -93,6 +94,7 @@ pub(crate) struct WalWriter {
     live_bytes_max: Option<u64>,
     /// When the eviction of an orphaned queue was last logged.
     pub(crate) eviction_logged: Option<Instant>,
+    pub(crate) eviction_surplus: EvictionSurplus,
     pub(crate) appender: SegmentAppender,
     pub(crate) deduplicator: Deduplicator,
     pub(crate) space: DiskSpace,
@@ -121,6 +123,7 @@ impl WalWriter {
             linger: None,
             live_bytes_max: None,
             eviction_logged: None,
+            eviction_surplus: EvictionSurplus::default(),
             appender,
             deduplicator,
             space,
@@ -283,10 +286,12 @@ impl WalWriter {
 
         let options = &self.shared.options;
         let disk_bytes = self.space.available();
+        let shared_disk = self.shared.shared_disk_space(|| self.space.usage());
         let mut group = CommitGroup::new(
             &self.shared.index(),
             options,
             disk_bytes,
+            shared_disk,
             self.live_bytes_max,
         );
 

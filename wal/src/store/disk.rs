@@ -45,10 +45,18 @@ impl Options {
     }
 }
 
+/// The size of a file system, and the bytes that are available to unprivileged users.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskUsage {
+    pub(crate) size: u64,
+    pub(crate) free: u64,
+}
+
 pub(crate) struct DiskSpace {
     path: PathBuf,
     reserve: u64,
     refreshed_at: Option<Instant>,
+    size: Option<u64>,
     free: u64,
 }
 
@@ -60,6 +68,7 @@ impl DiskSpace {
             path,
             reserve,
             refreshed_at: None,
+            size: None,
             free: 0,
         }
     }
@@ -72,7 +81,9 @@ impl DiskSpace {
             .is_none_or(|refreshed_at| refreshed_at.elapsed() >= REFRESH_INTERVAL)
         {
             self.refreshed_at = Some(Instant::now());
-            self.free = read_free_bytes(&self.path).unwrap_or(u64::MAX);
+            let usage = read_usage(&self.path);
+            self.size = usage.map(|usage| usage.size);
+            self.free = usage.map_or(u64::MAX, |usage| usage.free);
         }
         self.free < self.reserve
     }
@@ -80,6 +91,12 @@ impl DiskSpace {
     /// Bytes that were free at the last check.
     pub(crate) fn free(&self) -> u64 {
         self.free
+    }
+
+    /// The usage at the last check, if known.
+    pub(crate) fn usage(&self) -> Option<DiskUsage> {
+        let free = self.free;
+        self.size.map(|size| DiskUsage { size, free })
     }
 
     /// Bytes that were free above the reserve at the last check.
@@ -100,13 +117,16 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Free bytes above the reserve, if known.
 pub(crate) fn usable_bytes(options: &Options) -> Option<u64> {
-    read_free_bytes(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
+    read_usage(&options.path).map(|usage| usage.free.saturating_sub(options.free_bytes_min()))
 }
 
-/// Free bytes on the file system of `path`, if known.
-pub(crate) fn read_free_bytes(path: &Path) -> Option<u64> {
+/// The usage of the file system of `path`, if known.
+pub(crate) fn read_usage(path: &Path) -> Option<DiskUsage> {
     match rustix::fs::statvfs(path) {
-        Ok(stat) => Some(stat.f_bavail.saturating_mul(stat.f_frsize)),
+        Ok(stat) => Some(DiskUsage {
+            size: stat.f_blocks.saturating_mul(stat.f_frsize),
+            free: stat.f_bavail.saturating_mul(stat.f_frsize),
+        }),
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "failed to query free disk space");
             None

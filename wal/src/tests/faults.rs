@@ -19,10 +19,10 @@ use crate::{CommitError, Error, Outcome, Queue, Wal, offline, recovery};
 
 /// A small tmpfs, if this user may mount one. Each time it fills up, the segments move to data
 /// files, which stay below the reclamation threshold.
-struct SmallTmpfs<'a>(&'a Path);
+pub(super) struct SmallTmpfs<'a>(pub(super) &'a Path);
 
 impl<'a> SmallTmpfs<'a> {
-    fn mount(path: &'a Path) -> Option<Self> {
+    pub(super) fn mount(path: &'a Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount
             .args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
