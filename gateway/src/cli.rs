@@ -257,6 +257,27 @@ pub struct RunOptions {
     #[arg(long = "storage.budget", value_name = "BYTES", value_parser = bytes)]
     pub storage_budget: Option<u64>,
 
+    /// Maximum disk space for all queues together if --storage.budget is not set. It does not apply
+    /// if --storage.path is the root of a whole file system. Default: $CORTEN_STORAGE_DEFAULT_BUDGET
+    #[arg(
+        long = "storage.default-budget",
+        env = "CORTEN_STORAGE_DEFAULT_BUDGET",
+        value_name = "BYTES",
+        value_parser = bytes
+    )]
+    pub storage_default_budget: Option<u64>,
+
+    /// Space to leave free on a shared file system, such as 16% or 10GiB. At the limit, new data is
+    /// refused, but the queues may always hold 128MiB in all. It does not apply if --storage.path is
+    /// the root of a whole file system. Default: $CORTEN_STORAGE_MIN_FREE
+    #[arg(
+        long = "storage.min-free",
+        env = "CORTEN_STORAGE_MIN_FREE",
+        value_name = "SIZE",
+        value_parser = storage::free_space
+    )]
+    pub storage_min_free: Option<::wal::FreeSpace>,
+
     /// How long to remember OTLP and profile requests for deduplication, such as 10m. If a client
     /// resends a request because it missed the response, Corten acknowledges it again but delivers
     /// it only once. Requests are duplicates if their tenant, retained headers and body are

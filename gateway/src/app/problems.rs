@@ -145,6 +145,18 @@ impl App {
                 &faults.join("; "),
             ));
         }
+        if self.services.wal().has_only_guaranteed_space() {
+            let message = format!(
+                "the queues are limited to {} MiB, because the free space on the WAL's shared file \
+                 system is near or below --storage.min-free; free up disk space, lower that \
+                 setting, or use a dedicated volume",
+                wal::GUARANTEED_BYTES >> 20
+            );
+            problems.push(
+                NodeProblem::new(ProblemKind::Wal, ProblemSeverity::Warning, &message)
+                    .with_subject("space"),
+            );
+        }
         problems
     }
 

@@ -1,4 +1,4 @@
-//! Chooses the default of `--storage.path`.
+//! The default of `--storage.path`, and the values of other storage flags.
 
 use std::{
     env,
@@ -41,4 +41,41 @@ pub(super) fn with_default(command: clap::Command, path: &'static OsStr) -> clap
             _ => flag,
         })
         .mut_subcommands(|subcommand| with_default(subcommand, path))
+}
+
+/// Parses a percentage of the file system's size, or a byte size.
+pub(super) fn free_space(text: &str) -> Result<wal::FreeSpace, String> {
+    let space = match text.trim().strip_suffix('%') {
+        Some(percent) => {
+            let percent = percent.trim().parse().ok();
+            let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
+            percent.map(wal::FreeSpace::Percent)
+        }
+        // A bare 16 is more likely a percentage without its sign than a number of bytes.
+        None if matches!(text.trim().parse::<f64>(), Ok(number) if number > 0.0 && number <= 100.0) => {
+            None
+        }
+        None => super::bytes(text).ok().map(wal::FreeSpace::Bytes),
+    };
+    space.ok_or_else(|| {
+        "expected a percentage from 0% to 100%, such as 16%, or a size such as 10GiB".to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::FreeSpace;
+
+    use super::*;
+
+    #[test]
+    fn free_space_is_a_percentage_or_a_size() {
+        assert_eq!(free_space("16%"), Ok(FreeSpace::Percent(16.0)));
+        assert_eq!(free_space("2.5%"), Ok(FreeSpace::Percent(2.5)));
+        assert_eq!(free_space("1GiB"), Ok(FreeSpace::Bytes(1 << 30)));
+        assert_eq!(free_space("0"), Ok(FreeSpace::Bytes(0)));
+        for invalid in ["", "%", "16", "0.16", "101%", "-1%", "NaN%", "plenty"] {
+            assert!(free_space(invalid).is_err(), "{invalid}");
+        }
+    }
 }

@@ -391,7 +391,10 @@ async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wa
     } else {
         options.repeat_window
     };
-    engine::task::run_blocking(move || wal::Wal::open(storage))
+    let mut limits = wal::SharedDiskLimits::default();
+    limits.min_free = options.storage_min_free;
+    limits.default_budget_bytes = options.storage_default_budget;
+    engine::task::run_blocking(move || wal::Wal::open_with_limits(storage, limits))
         .await?
         .map_err(CommandError::from)
 }

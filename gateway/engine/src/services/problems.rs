@@ -28,7 +28,7 @@ pub enum ProblemKind {
     DataLoss,
     /// The local configuration failed to load, or is empty. The subject is `load` or `empty`.
     Configuration,
-    /// The WAL refuses writes, or is corrupt.
+    /// The WAL refuses writes or is corrupt, or with the subject `space`, has little capacity.
     Wal,
     /// A fault of the cluster. The subject is the condition, and the member if it concerns one.
     Cluster,

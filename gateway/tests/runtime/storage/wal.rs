@@ -87,6 +87,27 @@ fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_reports_the_limit_of_a_shared_file_system() {
+    let budget = "--storage.default-budget=200MiB";
+    for (flags, mebibytes, warns) in [
+        (&[budget][..], 200_u64, false),
+        (&[budget, "--storage.budget=300MiB"], 300, false),
+        (&[budget, "--storage.min-free=100%"], 128, true),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = Gateway::start_with(directory.path(), flags).await;
+        gateway.send("one").await;
+
+        let status = json_of(&gateway.admin_get("/api/v0/status").await.1);
+        let bytes = ["queuedBytes", "freeBytes"].map(|key| status["disk"][key].as_u64().unwrap());
+        assert_eq!(bytes[0] + bytes[1], mebibytes << 20, "{flags:?}");
+        let warnings = status["warnings"].to_string();
+        assert_eq!(warnings.contains("--storage.min-free"), warns, "{warnings}");
+        gateway.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn progress_is_shown_only_on_a_terminal() {
     let directory = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(directory.path()).await;

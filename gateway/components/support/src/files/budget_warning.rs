@@ -9,7 +9,7 @@ pub(super) fn warn_if_unlimited(ctx: &ComponentContext) {
     static WARNING: Once = Once::new();
 
     let wal = ctx.services().opened_wal();
-    if wal.is_some_and(|wal| wal.budget_bytes().is_none()) {
+    if wal.is_some_and(|wal| wal.budget_bytes().is_none() && wal.shared_disk_limits().is_empty()) {
         WARNING.call_once(|| {
             tracing::warn!(
                 component = %ctx.id(),
