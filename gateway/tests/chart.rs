@@ -317,6 +317,45 @@ fn daemonset_keeps_a_limited_wal_on_the_host() {
 }
 
 #[test]
+fn limits_for_a_shared_file_system_are_passed_as_variables() {
+    if !has_helm() {
+        return;
+    }
+    let own = json!({"name": "CORTEN_STORAGE_MIN_FREE", "value": "5%"});
+    for (values, min_free, budget) in [
+        (json!({}), "16%", Some(50_u64 << 30)),
+        (json!({"mode": "daemonset"}), "16%", None),
+        (json!({"mode": "daemonset", "env": [own]}), "5%", None),
+        (
+            json!({"storage": {"size": "1.5Ti", "minFree": "20GiB"}}),
+            "20GiB",
+            Some(3 << 39),
+        ),
+        (
+            json!({"storage": {"size": "50G", "minFree": ""}}),
+            "0%",
+            Some(50_000_000_000),
+        ),
+        (
+            json!({"storage": {"size": "5e9", "minFree": null}}),
+            "16%",
+            Some(5_000_000_000),
+        ),
+        (
+            json!({"storage": {"size": 10_737_418_241_u64, "minFree": 0}}),
+            "0%",
+            Some(10_737_418_241),
+        ),
+    ] {
+        let release = HelmRelease::render(&values);
+        let value = |name| release.variable(name)["value"].as_str();
+        assert_eq!(value("CORTEN_STORAGE_MIN_FREE"), Some(min_free), "{values}");
+        let found = value("CORTEN_STORAGE_DEFAULT_BUDGET").map(|bytes| bytes.parse().unwrap());
+        assert_eq!(found, budget, "{values}");
+    }
+}
+
+#[test]
 fn grace_period_covers_the_drain_and_the_handoff() {
     if !has_helm() {
         return;
@@ -442,6 +481,7 @@ fn invalid_values_are_rejected_by_name() {
         (json!({"drainTimeout": "soon"}), "drainTimeout"),
         (json!({"mode": "deployment"}), "mode"),
         (json!({"replicas": "three"}), "replicas"),
+        (json!({"storage": {"minFree": 16}}), "minFree"),
         (json!({"admin": {"auth": {"enable": true}}}), "enable"),
         (
             json!({"mode": "daemonset", "autoscaling": {"enabled": true}}),
@@ -548,6 +588,7 @@ fn defaults_of_released_charts_render() {
         );
         assert_eq!(release.get("ClusterRole"), current.get("ClusterRole"));
         assert!(release.get("Secret").is_null());
+        assert_eq!(release.variable("CORTEN_STORAGE_MIN_FREE")["value"], "16%");
     }
 }
 

@@ -149,19 +149,23 @@ service:
   # The CIDR ranges that may connect to a LoadBalancer. Empty allows all sources.
   loadBalancerSourceRanges: []
 
-# The write-ahead log's volume in statefulset mode.
+# The write-ahead log's volume. Only minFree also applies in daemonset mode.
 storage:
+  # The size of the claim. It is also the default budget if the volume is a directory of a shared file system.
   size: 50Gi
   # Empty selects the default class. Use local or block storage, because every acknowledgement waits for an fsync.
   className: ""
-  # The value of --storage.budget. By default, Corten uses the whole volume except for a reserve.
+  # The value of --storage.budget. By default, Corten uses all of a dedicated volume except for a reserve.
   budget: ""
+  # The space to leave free if the volume is a directory of a shared file system, as with local-path or hostPath.
+  # A percentage or a size; 0% disables it. By default, the kubelet evicts pods below 15%.
+  minFree: 16%
 
 # Settings for daemonset mode.
 daemonSet:
   # The host directory of the write-ahead log. Defaults to /var/lib/corten/NAMESPACE/NAME.
   storagePath: ""
-  # The value of --storage.budget. It keeps a backlog from filling the node's disk.
+  # The value of --storage.budget. storage.minFree applies as well.
   storageBudget: 5GiB
   # The kubelet creates the host directory as root, and only root can read pod logs.
   runAsRoot: true

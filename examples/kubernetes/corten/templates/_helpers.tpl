@@ -142,3 +142,16 @@ cluster and closing the write-ahead log. A hand-off adds its timeout and a margi
 {{- end -}}
 {{- max .Values.terminationGracePeriodSeconds (ceil $seconds) -}}
 {{- end -}}
+
+{{/* A Kubernetes quantity in bytes. Corten would read 50G as 50GiB, and rejects 5e10. */}}
+{{- define "corten.bytes" -}}
+{{- $units := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 -}}
+{{- $scale := 1 -}}
+{{- range list "Ki" "Mi" "Gi" "Ti" "Pi" "Ei" -}}
+{{- $scale = mul $scale 1024 -}}
+{{- $_ := set $units . $scale -}}
+{{- end -}}
+{{- $quantity := toString . | trim -}}
+{{- $unit := regexFind "[A-Za-z]+$" $quantity -}}
+{{- mulf (trimSuffix $unit $quantity | float64) (get $units $unit | default 1) | printf "%.0f" -}}
+{{- end -}}

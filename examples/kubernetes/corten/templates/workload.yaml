@@ -151,6 +151,18 @@ spec:
             - name: CORTEN_CLUSTER_STATEFULSET
               value: {{ .Release.Namespace }}/{{ $name }}
             {{- end }}
+            {{- /* Variables instead of flags, which a pinned older image would reject. */}}
+            {{- $limits := dict "CORTEN_STORAGE_MIN_FREE" (dig "minFree" "16%" .Values.storage | default "0%") }}
+            {{- if not $isAgent }}
+            {{- $_ := set $limits "CORTEN_STORAGE_DEFAULT_BUDGET" (include "corten.bytes" .Values.storage.size) }}
+            {{- end }}
+            {{- range .Values.env }}
+            {{- $_ := unset $limits .name }}
+            {{- end }}
+            {{- range $variable, $value := $limits }}
+            - name: {{ $variable }}
+              value: {{ $value | quote }}
+            {{- end }}
             - name: LISTEN_HOST
               value: {{ $host | quote }}
             {{- if include "corten.adminAuth" . }}
