@@ -29,6 +29,7 @@ pub(crate) mod window;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
+use crate::clock::RecordTime;
 use crate::format::metadata::{
     FORMAT, IdAllocator, MetadataKey, StreamHead, encode_counter, encode_members,
 };
@@ -221,11 +222,16 @@ impl WalIndex {
     }
 
     /// A lower bound of the time at which a queue's oldest pending record was accepted.
-    pub(crate) fn oldest_ms(&self, queue: &QueueState) -> Option<u64> {
+    pub(crate) fn oldest(&self, queue: &QueueState) -> Option<RecordTime> {
         if self.pending(queue).records == 0 {
             return None;
         }
-        queue.window.oldest_ms().or(queue.unread_ms)
+        queue.window.oldest().or(queue.unread_since)
+    }
+
+    /// [`WalIndex::oldest`] as the wall clock showed it.
+    pub(crate) fn oldest_ms(&self, queue: &QueueState) -> Option<u64> {
+        self.oldest(queue).map(|time| time.wall_ms)
     }
 
     /// This queue and the one that shares its budget, the one with the oldest record first.

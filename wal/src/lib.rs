@@ -19,6 +19,7 @@
 //!
 //! The crate is independent of telemetry formats.
 
+mod clock;
 mod deprecated;
 mod error;
 mod format;
@@ -34,6 +35,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use clock::ClockReading;
 pub use deprecated::*;
 pub use error::{CommitError, Error, OpenError};
 pub use format::record::Record;

@@ -111,6 +111,7 @@ impl Wal {
             appender,
             index,
             high_watermark,
+            clock,
             deduplicator,
             read_watermark,
             recovery,
@@ -119,6 +120,7 @@ impl Wal {
         let path = options.path.clone();
         recovery::restrict_access(&path);
         let limits = limits.applicable_to(&options);
+        clock.save();
 
         let first_sequence = index.visible;
         let (inbox, jobs) = mpsc::channel();
@@ -128,6 +130,7 @@ impl Wal {
             index,
             store,
             read_watermark,
+            clock,
             inbox,
         ));
         let spawn_error = |error: std::io::Error| OpenError::Failed {

@@ -307,8 +307,8 @@ impl ReadOnlyWal {
                 let first = first.and_then(|(key, value)| {
                     crate::format::record::StoredRecord::open(key, value).ok()
                 });
-                let first = first.map(|stored| stored.accepted_ms);
-                queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
+                let first = first.map(|stored| stored.accepted());
+                queue.unread_since = [queue.unread_since, first].into_iter().flatten().min();
             }
         }
     }

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::AgeClock;
 use crate::error::OpenError;
 use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{FORMAT, MetadataKey};
@@ -91,6 +92,7 @@ pub(crate) struct RecoveredWal<A> {
     pub(crate) appender: A,
     pub(crate) index: WalIndex,
     pub(crate) high_watermark: HighWatermark,
+    pub(crate) clock: AgeClock,
     pub(crate) deduplicator: Deduplicator,
     pub(crate) read_watermark: ReadWatermark,
     pub(crate) recovery: Recovery,
@@ -231,7 +233,8 @@ pub(crate) fn open<A>(
         .reset(heads.fold(watermark.sequence, u64::max))
         .map_err(io_failure("cannot fsync the high watermark file"))?;
 
-    let deduplicator = Deduplicator::load(&store, options);
+    let clock = AgeClock::load(path, index.next_ids.sequence);
+    let deduplicator = Deduplicator::load(&store, options, &clock);
     recovery.took = started_at.elapsed();
     log_recovery(
         &recovery,
@@ -242,6 +245,7 @@ pub(crate) fn open<A>(
         appender,
         index,
         high_watermark,
+        clock,
         deduplicator,
         read_watermark,
         recovery,
@@ -501,8 +505,8 @@ fn inspect_streams(
                 other => other?,
             };
             let first = first.and_then(|(key, value)| StoredRecord::open(key, value).ok());
-            let first = first.map(|stored| stored.accepted_ms);
-            queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
+            let first = first.map(|stored| stored.accepted());
+            queue.unread_since = [queue.unread_since, first].into_iter().flatten().min();
         }
     }
     Ok(broken)

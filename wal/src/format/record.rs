@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 
+use crate::clock::RecordTime;
 use crate::index::counts::Counts;
 
 /// The version of the layout below; the first byte of every record.
@@ -193,6 +194,13 @@ impl UnsequencedRecord {
 }
 
 impl StoredRecord {
+    pub(crate) fn accepted(&self) -> RecordTime {
+        RecordTime {
+            sequence: self.key.sequence,
+            wall_ms: self.accepted_ms,
+        }
+    }
+
     /// Validates and decodes the value stored at `key`.
     pub(crate) fn open(key: RecordKey, value: Bytes) -> Result<Self, DecodeError> {
         if value.len() < HEADER {

@@ -8,9 +8,8 @@
 //! Commits without a key need no entry and no lookup.
 
 use std::collections::{HashSet, VecDeque};
-use std::time::SystemTime;
 
-use crate::format::record::to_millis;
+use crate::clock::{AgeClock, RecordTime};
 use crate::options::Options;
 use crate::store::RocksStore;
 
@@ -40,6 +39,7 @@ const STALE_KEYS_MIN: usize = 1024;
 struct GroupKeys {
     /// The first sequence of the group.
     sequence: u64,
+    /// The steady time of the write.
     at_ms: u64,
     keys: Box<[u128]>,
 }
@@ -68,10 +68,10 @@ impl Deduplicator {
 
     /// Loads the window from a store. A failure only causes a few duplicates, so it does not
     /// prevent opening the WAL.
-    pub(crate) fn load(store: &RocksStore, options: &Options) -> Self {
+    pub(crate) fn load(store: &RocksStore, options: &Options, clock: &AgeClock) -> Self {
         let mut deduplicator = Self::new(options);
         match store.request_keys() {
-            Ok(keys) => deduplicator.restore(&keys, to_millis(SystemTime::now())),
+            Ok(keys) => deduplicator.restore(&keys, clock.now_ms(), |time| clock.steady_ms(time)),
             Err(error) => tracing::warn!(
                 reason = error.message,
                 "failed to load request keys; retries of requests from before the restart are \
@@ -83,14 +83,23 @@ impl Deduplicator {
 
     /// Restores the window from entries sorted by first sequence. They are read newest first, so
     /// that a key that expired and was added again has its newer time.
-    pub(crate) fn restore(&mut self, metadata: &[(u64, Vec<u8>)], now_ms: u64) {
+    pub(crate) fn restore(
+        &mut self,
+        metadata: &[(u64, Vec<u8>)],
+        now_ms: u64,
+        steady_ms: impl Fn(RecordTime) -> u64,
+    ) {
         for (sequence, value) in metadata.iter().rev() {
-            let Some((at_ms, mut keys)) = decode(value) else {
+            let Some((wall_ms, mut keys)) = decode(value) else {
                 // This only causes a few duplicates.
                 tracing::warn!(sequence, "failed to decode the request keys of a group");
                 continue;
             };
 
+            let at_ms = steady_ms(RecordTime {
+                sequence: *sequence,
+                wall_ms,
+            });
             let is_expired = now_ms.saturating_sub(at_ms) > self.age_ms;
             if is_expired || self.keys.len() + keys.len() > self.keys_max {
                 self.stale_keys = STALE_KEYS_MIN.max(self.keys_max);
@@ -174,7 +183,7 @@ impl Deduplicator {
     }
 }
 
-/// Encodes a group's time and keys, little endian.
+/// Encodes a group's wall-clock time and keys, little endian.
 pub(crate) fn encode(at_ms: u64, keys: &[u128]) -> Vec<u8> {
     let mut value = Vec::with_capacity(8 + keys.len() * 16);
     value.extend_from_slice(&at_ms.to_le_bytes());
@@ -258,18 +267,22 @@ mod tests {
         }
         let torn = (9, value[..20].to_vec());
         let mut deduplicator = window(10, 100);
-        deduplicator.restore(&[(3, value.clone()), torn.clone()], 80);
+        deduplicator.restore(&[(3, value.clone()), torn.clone()], 80, |time| time.wall_ms);
         assert!(deduplicator.contains(RequestKey(u128::MAX)));
         assert_eq!(deduplicator.take_trim_point(), None);
         let mut late = window(10, 100);
-        late.restore(&[(3, value), torn], 500);
+        late.restore(&[(3, value), torn], 500, |time| time.wall_ms);
         assert_eq!((late.len(), late.take_trim_point()), (0, Some(4)));
     }
 
     #[test]
     fn readded_key_has_its_newer_time() {
         let mut deduplicator = window(3, 100);
-        deduplicator.restore(&[(1, encode(0, &[7, 8])), (5, encode(90, &[7]))], 95);
+        deduplicator.restore(
+            &[(1, encode(0, &[7, 8])), (5, encode(90, &[7]))],
+            95,
+            |time| time.wall_ms,
+        );
         add(&mut deduplicator, 9, 150, &[1]);
         assert!(deduplicator.contains(RequestKey(7)), "from 90 on");
         assert!(!deduplicator.contains(RequestKey(8)), "it was too old");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use crate::clock::RecordTime;
 use crate::format::metadata::QueueProgress;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
@@ -50,7 +51,7 @@ pub(crate) struct QueueState {
     /// All records below this were dispatched, in this run or an earlier one.
     pub(crate) dispatched: u64,
     /// A lower bound on the acceptance time of the records from `next` on.
-    pub(crate) unread_ms: Option<u64>,
+    pub(crate) unread_since: Option<RecordTime>,
     /// Items dispatched more than once since the WAL was opened.
     pub(crate) replayed: u64,
     /// Stored bytes delivered since the WAL was opened.
@@ -90,7 +91,7 @@ impl QueueState {
             next: sequence,
             dispatched_before_restart: 0,
             dispatched: 0,
-            unread_ms: None,
+            unread_since: None,
             replayed: 0,
             delivered_bytes: 0,
             drain_credit: DrainCredit::default(),
@@ -159,7 +160,7 @@ impl QueueState {
 
     /// Rewinds to the cursor for a new reader, so that unacknowledged records are dispatched again.
     pub(crate) fn rewind(&mut self) -> usize {
-        self.unread_ms = self.window.oldest_ms().or(self.unread_ms);
+        self.unread_since = self.window.oldest().or(self.unread_since);
         self.next = self.cursor();
         for (_, cursor) in self.cursors.iter_mut() {
             cursor.read = cursor.below;
@@ -184,7 +185,7 @@ impl QueueState {
         let slot = WindowSlot::new(stored, cursor.read);
         cursor.read = stored.total;
         self.next = stored.key.sequence + 1;
-        self.unread_ms = Some(stored.accepted_ms);
+        self.unread_since = Some(stored.accepted());
 
         if status != SequenceStatus::New {
             return Counts::default();

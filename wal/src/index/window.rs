@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use crate::clock::RecordTime;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::ledger::{Dropped, Outcome};
@@ -110,8 +111,11 @@ impl AckWindow {
     }
 
     /// The acceptance time of the first unacknowledged record.
-    pub(crate) fn oldest_ms(&self) -> Option<u64> {
-        self.slots.front().map(|slot| slot.accepted_ms)
+    pub(crate) fn oldest(&self) -> Option<RecordTime> {
+        self.slots.front().map(|slot| RecordTime {
+            sequence: slot.sequence,
+            wall_ms: slot.accepted_ms,
+        })
     }
 
     pub(crate) fn above(&self) -> Counts {

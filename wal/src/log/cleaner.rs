@@ -4,12 +4,11 @@ use std::fs::File;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::format::record::to_millis;
 use crate::log::shared::SharedState;
 use crate::log::sync_schedule::SyncSchedule;
 use crate::log::writer::WriterJob;
@@ -174,7 +173,7 @@ fn back_up_metadata(shared: &SharedState, backup: &mut MetadataBackup) {
 
 /// Asks the writer to drop records that exceed their queue's age limit.
 fn expire_old_records(shared: &SharedState) {
-    let now_ms = to_millis(SystemTime::now());
+    let now_ms = shared.clock.now_ms();
     let index = shared.index();
     let mut jobs = Vec::new();
     for (id, queue) in index.backlogs() {
@@ -182,13 +181,19 @@ fn expire_old_records(shared: &SharedState) {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
-        let has_expired = queue.unread_ms.is_some_and(|ms| ms < before_ms);
+        let has_expired = queue
+            .unread_since
+            .is_some_and(|time| shared.clock.steady_ms(time) < before_ms);
         if queue.limits().policy == Policy::DropOldest && has_expired {
             jobs.push(WriterJob::Expire { id, before_ms });
         }
     }
+    let has_backlog = index.backlogs().next().is_some();
     drop(index);
 
+    if has_backlog {
+        shared.clock.save_if_due();
+    }
     for job in jobs {
         // The inbox is closed only when the WAL is.
         let _ = shared.inbox.send(job);

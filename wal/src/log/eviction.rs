@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::CommitError;
-use crate::format::record::{StoredRecord, to_millis};
+use crate::format::record::StoredRecord;
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
@@ -110,18 +110,18 @@ impl WalWriter {
         group: &mut CommitGroup,
         submission: &CommitSubmission,
     ) -> Result<(), CommitError> {
-        let now_ms = to_millis(std::time::SystemTime::now());
         let bytes = submission.bytes();
         let mut compensated = Vec::new();
         loop {
-            let refusal = match self
-                .shared
-                .index()
-                .admit(group, submission, &compensated, now_ms)
-            {
-                Ok(()) => break,
-                Err(refusal) => refusal,
-            };
+            let refusal =
+                match self
+                    .shared
+                    .index()
+                    .admit(group, submission, &compensated, &self.shared.clock)
+                {
+                    Ok(()) => break,
+                    Err(refusal) => refusal,
+                };
 
             match refusal {
                 CommitRefusal::Final(error) => return Err(error),
@@ -322,9 +322,11 @@ impl WalWriter {
         true
     }
 
-    /// Drops a queue's undispatched records that were accepted before `before_ms`.
+    /// Drops a queue's undispatched records that were accepted before the steady time `before_ms`.
     pub(crate) fn expire(&self, id: u32, before_ms: u64) {
-        self.drop_while(id, BUDGET_AGE, |stored| stored.accepted_ms < before_ms);
+        self.drop_while(id, BUDGET_AGE, |stored| {
+            self.shared.clock.steady_ms(stored.accepted()) < before_ms
+        });
         self.shared.schedule_progress_write();
     }
 
@@ -390,6 +392,10 @@ impl WalWriter {
                     .get(&id)
                     .is_some_and(|queue| queue.is_wanted(stored.key.sequence));
                 if is_pending && !should_drop(stored) {
+                    // Otherwise every check for expired records would read this chunk again.
+                    if let Some(queue) = index.queues.get_mut(&id) {
+                        queue.unread_since = Some(stored.accepted());
+                    }
                     return;
                 }
                 // Also advance past acknowledged records, or they would later be counted as

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, oneshot};
 
+use crate::clock::AgeClock;
 use crate::error::CommitError;
 use crate::format::metadata::StreamHead;
 use crate::format::record::{RecordKey, StoredRecord, UnsequencedRecord};
@@ -199,7 +200,7 @@ impl WalIndex {
         group: &mut CommitGroup,
         submission: &CommitSubmission,
         compensated: &[u32],
-        now_ms: u64,
+        clock: &AgeClock,
     ) -> Result<(), CommitRefusal> {
         let appends = &submission.appends;
         let bytes = submission.bytes();
@@ -213,14 +214,14 @@ impl WalIndex {
                 match (admission, appends.len()) {
                     (AdmissionMode::Unlimited, _) => {}
                     // Most commits have one append, and need no totals.
-                    (_, 1) => self.admit_queue(id, record.counts(), group, now_ms)?,
+                    (_, 1) => self.admit_queue(id, record.counts(), group, clock)?,
                     _ => *requested.entry(id).or_default() += record.counts(),
                 }
             }
         }
 
         for (id, requested) in requested {
-            self.admit_queue(id, requested, group, now_ms)?;
+            self.admit_queue(id, requested, group, clock)?;
         }
 
         let free = group.free_bytes();
@@ -251,7 +252,7 @@ impl WalIndex {
         id: u32,
         requested: Counts,
         group: &mut CommitGroup,
-        now_ms: u64,
+        clock: &AgeClock,
     ) -> Result<(), CommitRefusal> {
         let Some(queue) = self.queue(id) else {
             return Err(CommitRefusal::Removed { id });
@@ -307,10 +308,8 @@ impl WalIndex {
 
         let too_old = limits.age.is_some_and(|age| {
             let oldest = [Some(queue), sibling.map(|(_, state)| state)].into_iter();
-            let oldest = oldest.flatten().filter_map(|queue| self.oldest_ms(queue));
-            let oldest = oldest.min().unwrap_or(now_ms);
-            limits.policy == Policy::Refuse
-                && now_ms.saturating_sub(oldest) > age.as_millis() as u64
+            let oldest = oldest.flatten().filter_map(|queue| self.oldest(queue));
+            limits.policy == Policy::Refuse && oldest.map(|time| clock.age(time)).max() > Some(age)
         });
         if too_old {
             let queue = queue.name.to_string();
@@ -377,7 +376,7 @@ impl WalIndex {
             queue.persisted_ledger.accepted += added.items;
             if was_empty {
                 // Its first record sets it. Other records of the group may have any age.
-                queue.unread_ms = None;
+                queue.unread_since = None;
                 self.backlogged.insert(*id);
             }
         }
@@ -408,7 +407,7 @@ impl WalIndex {
             let Some(queue) = self.queues.get_mut(id) else {
                 continue;
             };
-            queue.unread_ms.get_or_insert(stored.accepted_ms);
+            queue.unread_since.get_or_insert(stored.accepted());
             if queue
                 .tail
                 .from()

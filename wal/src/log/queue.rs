@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
 
+use crate::clock::RecordTime;
 use crate::error::Error;
-use crate::format::record::{Record, RecordKey, StoredRecord, from_millis};
+use crate::format::record::{Record, RecordKey, StoredRecord, from_millis, to_millis};
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::Outcome;
@@ -27,6 +28,13 @@ pub struct Position(pub(crate) u64);
 type PositionedRecord = (Position, Record);
 
 impl Position {
+    fn with_time(self, time: SystemTime) -> RecordTime {
+        RecordTime {
+            sequence: self.0,
+            wall_ms: to_millis(time),
+        }
+    }
+
     /// The record's sequence number. It is unique in the WAL and never reused, so it can serve as
     /// an idempotency key.
     pub fn sequence(self) -> u64 {
@@ -408,6 +416,26 @@ impl Queue {
         index
             .oldest_ms(index.queues.get(&self.id)?)
             .map(from_millis)
+    }
+
+    /// The [age](Queue::age) of the oldest pending record, or a close upper bound.
+    pub fn oldest_age(&self) -> Option<Duration> {
+        let index = self.shared.index();
+        let oldest = index.oldest(index.queues.get(&self.id)?)?;
+        Some(self.shared.clock.age(oldest))
+    }
+
+    /// The time that is known to have passed since `time`, which was read from the wall clock for
+    /// the record at `position` before its commit. It excludes steps of the wall clock, and the
+    /// time between two boots of the host. Use it for every limit on age.
+    pub fn age(&self, position: Position, time: SystemTime) -> Duration {
+        self.shared.clock.age(position.with_time(time))
+    }
+
+    /// A time as in [`Queue::age`], plus the steps that the wall clock has made since. Use it for a
+    /// record that moves to another WAL, which does not know these steps.
+    pub fn corrected_time(&self, position: Position, time: SystemTime) -> SystemTime {
+        from_millis(self.shared.clock.corrected_ms(position.with_time(time)))
     }
 
     fn gone(&self) -> Error {

@@ -231,7 +231,7 @@ impl WalWriter {
         for corruption in replayed.corruptions {
             self.shared.metrics.report_corruption(corruption);
         }
-        self.deduplicator = Deduplicator::load(&store, &self.shared.options);
+        self.deduplicator = Deduplicator::load(&store, &self.shared.options, &self.shared.clock);
 
         let mut index = self.shared.index();
         index.reconcile(loaded);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::clock::AgeClock;
 use crate::error::Error;
 use crate::index::WalIndex;
 use crate::log::fetch::RecordFetcher;
@@ -36,6 +37,7 @@ pub(crate) struct SharedState {
     pub(crate) fetcher: RecordFetcher,
     pub(crate) read_watermark: ReadWatermark,
     pub(crate) pending_watermarks: PendingWatermarks,
+    pub(crate) clock: AgeClock,
     pub(crate) metrics: WalMetrics,
     /// Bytes that readers have read from disk but not yet dispatched.
     pub(crate) chunks: Arc<AtomicUsize>,
@@ -64,6 +66,7 @@ impl SharedState {
         index: WalIndex,
         store: RocksStore,
         read_watermark: ReadWatermark,
+        clock: AgeClock,
         inbox: mpsc::Sender<WriterJob>,
     ) -> Self {
         Self {
@@ -76,6 +79,7 @@ impl SharedState {
             fetcher: RecordFetcher::default(),
             read_watermark,
             pending_watermarks: PendingWatermarks::default(),
+            clock,
             metrics: WalMetrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),

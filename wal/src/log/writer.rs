@@ -50,7 +50,7 @@ pub(crate) enum WriterJob {
         if_unused: bool,
         reply: SyncSender<Result<Option<QueueStats>, Error>>,
     },
-    /// Drop the queue's undispatched records that are older than `before_ms`.
+    /// Drop the queue's undispatched records that are older than the steady time `before_ms`.
     Expire {
         id: u32,
         before_ms: u64,
@@ -295,8 +295,9 @@ impl WalWriter {
             self.live_bytes_max,
         );
 
-        self.deduplicator
-            .evict_expired(to_millis(SystemTime::now()));
+        let next_sequence = self.shared.index().next_ids.sequence;
+        let now_ms = self.shared.clock.observe(next_sequence);
+        self.deduplicator.evict_expired(now_ms);
         for submission in submissions {
             if submission
                 .key
@@ -323,7 +324,7 @@ impl WalWriter {
             self.expect_progress(PROGRESS_DELAY);
             Ok(())
         } else {
-            self.write(group)
+            self.write(group, now_ms)
         };
 
         let max_wait = self.shared.options.linger;
@@ -335,7 +336,7 @@ impl WalWriter {
     }
 
     /// Writes a group together with all progress, and makes it visible to readers.
-    fn write(&mut self, mut group: CommitGroup) -> Result<(), CommitError> {
+    fn write(&mut self, mut group: CommitGroup, now_ms: u64) -> Result<(), CommitError> {
         let expects_counters = self.shared.counters_scheduled.load(Ordering::Acquire);
         let mut changes = self.collect_changes(Some(&group));
         let keys = std::mem::take(&mut group.keys);
@@ -343,9 +344,8 @@ impl WalWriter {
             .records
             .first()
             .map_or(0, |stored| stored.key.sequence);
-        let now_ms = to_millis(SystemTime::now());
         if !keys.is_empty() {
-            let value = dedup::encode(now_ms, &keys);
+            let value = dedup::encode(to_millis(SystemTime::now()), &keys);
             changes
                 .metadata
                 .push((MetadataKey::Keys(first_sequence), value));
@@ -495,6 +495,7 @@ impl WalWriter {
         self.trimmer.force_next_trim();
         self.is_closing = true;
         self.write_progress(true);
+        self.shared.clock.save();
         // A failed checkpoint is redone after the restart.
         let _ = self.appender.await_checkpoint();
 

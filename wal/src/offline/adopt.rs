@@ -10,7 +10,7 @@ use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait_for_commit};
 use crate::error::Error;
-use crate::format::record::StoredRecord;
+use crate::format::record::{StoredRecord, from_millis};
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::{Outcome, REQUEUED};
@@ -185,9 +185,10 @@ fn transfer_records(
             let Some(stored) = side.records.pop_front() else {
                 break;
             };
-            let Some(append) = side.mapping.append(&stored)? else {
+            let Some(mut append) = side.mapping.append(&stored)? else {
                 continue;
             };
+            append.record.accepted_at = from_millis(side.accepted_ms(&stored));
 
             bytes += stored.counts.bytes;
             if is_own {
@@ -275,7 +276,12 @@ impl<'a> PendingRecords<'a> {
             range.from = chunk.end;
             self.records = chunk.records;
         }
-        Ok(self.records.front().map(|stored| stored.accepted_ms))
+        Ok(self.records.front().map(|stored| self.accepted_ms(stored)))
+    }
+
+    /// The other WAL does not know the steps of this one's clock.
+    fn accepted_ms(&self, stored: &StoredRecord) -> u64 {
+        self.wal.shared().clock.corrected_ms(stored.accepted())
     }
 }
 
