@@ -13,6 +13,8 @@ pub(crate) type Identity = Box<[u8]>;
 #[derive(Debug, Default)]
 pub struct LatestPoints {
     resources: SeriesMap<PointGroup<PointGroup<LatestSeries>>>,
+    /// See [`LatestPoints::set_time`].
+    now: u64,
 }
 
 /// A resource or scope with its children.
@@ -42,6 +44,12 @@ struct LatestPoint {
 }
 
 impl LatestPoints {
+    /// Sets the current time in Unix nanoseconds, so that a point from the far future is superseded
+    /// by the next one.
+    pub fn set_time(&mut self, now: u64) {
+        self.now = now;
+    }
+
     /// Adds the points of metrics request number `request`. Calls `passed` with the request number
     /// of each superseded point.
     pub fn take(&mut self, request: usize, body: &[u8], mut passed: impl FnMut(usize)) {
@@ -68,7 +76,8 @@ impl LatestPoints {
                     });
                     for point in metric.points() {
                         let time = write_point_key(point, &mut attributes, &mut key);
-                        if let Some(request) = series.add_point(request, &key, time, point.bytes())
+                        if let Some(request) =
+                            series.add_point(request, &key, (time, self.now), point.bytes())
                         {
                             passed(request);
                         }
@@ -139,7 +148,7 @@ impl LatestSeries {
         &mut self,
         request: usize,
         key: &[u8],
-        time: u64,
+        (time, now): (u64, u64),
         message: &[u8],
     ) -> Option<usize> {
         let Some(latest) = self.points.find(key) else {
@@ -151,7 +160,7 @@ impl LatestSeries {
             self.points.insert(key.into(), point);
             return None;
         };
-        if latest.time >= time {
+        if latest.time >= time && !crate::temporality::follows_clock_error(latest.time, time, now) {
             return Some(request);
         }
 

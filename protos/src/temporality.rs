@@ -31,6 +31,16 @@ const CUMULATIVE: i32 = 2;
 /// The drop reason for a point whose series exceeds a limit.
 const TOO_MANY_SERIES: &str = "too_many_series";
 
+/// How far a timestamp may be in the future, in nanoseconds, before backends reject it.
+const AHEAD_MAX: u64 = 10 * 60 * 1_000_000_000;
+
+/// Whether a point at `time` follows one at `previous` that was stamped by a clock far ahead. The
+/// series would otherwise be out of order until that time.
+pub(crate) fn follows_clock_error(previous: u64, time: u64, now: u64) -> bool {
+    let limit = now.saturating_add(AHEAD_MAX);
+    time <= limit && previous > time.max(now).saturating_add(AHEAD_MAX)
+}
+
 /// Estimates the memory of a series in a hash table, which is less than half full after it has grown.
 /// The values are boxed, so that empty slots and the copy of a growing table are small.
 fn series_bytes<S>(key: &[u8], value: &point_value::PointValue) -> usize {

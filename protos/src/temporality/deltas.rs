@@ -9,7 +9,7 @@ use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, se
 use super::undo_log::UndoLog;
 use super::{
     Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState, charge_series,
-    convert, is_total, series_bytes,
+    convert, follows_clock_error, is_total, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
@@ -39,6 +39,8 @@ pub struct DeltaState {
     tracked_since: HashMap<u64, u64>,
     /// Another node may have continued the series whose last point is older than this.
     stale_before: u64,
+    /// See [`DeltaState::set_time`].
+    now: u64,
 }
 
 #[derive(Debug)]
@@ -131,7 +133,11 @@ impl MovableState for DeltaState {
             }
 
             let local = self.series.get(&*series.identity);
-            if local.is_some_and(|local| local.time > series.latest) {
+            let is_newer = |local: u64| {
+                follows_clock_error(series.latest, local, self.now)
+                    || local > series.latest && !follows_clock_error(local, series.latest, self.now)
+            };
+            if local.is_some_and(|local| is_newer(local.time)) {
                 continue;
             }
             let Some(total) = PointValue::decode(&series.total) else {
@@ -161,6 +167,12 @@ impl DeltaState {
     /// The memory of all series. A series that does not fit is not tracked.
     pub fn charge(&mut self) -> &mut StateCharge {
         &mut self.charge
+    }
+
+    /// Sets the current time in Unix nanoseconds, so that a series continues after a point from the
+    /// far future.
+    pub fn set_time(&mut self, now: u64) {
+        self.now = now;
     }
 
     /// Removes the ring keys of all series, because their state may be stale and must not move.
@@ -227,9 +239,14 @@ impl DeltaState {
         write_fixed64(key, 3, start);
         key.push(u8::from(matches!(total, PointValue::Int(_))));
         let key = key.as_slice();
-        let known = self.series.find(key);
-        if known.as_ref().is_some_and(|sent| time < sent.time) {
-            return PointOutcome::Dropped("older");
+        let mut known = self.series.find(key);
+        if let Some(sent) = known.as_mut().filter(|sent| time < sent.time) {
+            // A lower value may be a retry from before the error.
+            if !follows_clock_error(sent.time, time, self.now) || total.since(&sent.total).is_err()
+            {
+                return PointOutcome::Dropped("older");
+            }
+            sent.time = time.saturating_sub(1);
         }
         // A caller that persists the totals holds copies of each point while it compacts them. The
         // rounding leaves space for exemplars, which vary.

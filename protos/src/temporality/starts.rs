@@ -4,7 +4,7 @@ use super::point::{ParsedPoint, START, copy_without};
 use super::point_value::PointValue;
 use super::{
     CUMULATIVE, Converted, ExpiringState, PointOutcome, TOO_MANY_SERIES, charge_series, convert,
-    is_total, series_bytes,
+    follows_clock_error, is_total, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
@@ -116,6 +116,10 @@ impl StartTimes {
         };
         match existing {
             Some(known) => {
+                if follows_clock_error(known.time, time, now) {
+                    known.time = time.saturating_sub(BEFORE);
+                    known.start = known.start.min(known.time);
+                }
                 known.seen = now;
                 known.bytes = bytes;
                 known.update(&total, time);

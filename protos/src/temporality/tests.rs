@@ -116,6 +116,46 @@ fn cumulative_sums_become_deltas() {
 }
 
 #[test]
+fn series_continue_after_a_point_from_the_future() {
+    const NOW: u64 = 1 << 60;
+    const FUTURE: u64 = NOW + 86_400_000_000_000;
+
+    let mut deltas = DeltaState::default();
+    deltas.set_time(NOW);
+    for (value, time, expected) in [
+        (5, NOW - 9, Err("initial")),
+        (8, FUTURE, Ok((3, NOW - 9))),
+        (5, NOW - 9, Err("older")),
+        (10, NOW, Ok((2, NOW - 1))),
+        (11, NOW + 5, Ok((1, NOW))),
+    ] {
+        let (converted, _) =
+            deltas.convert(&sum(value, 1, time), FirstPointPolicy::Dropped, |_| true);
+        assert_eq!(added(&converted), expected, "{value}@{time}");
+    }
+
+    let mut latest = crate::LatestPoints::default();
+    latest.set_time(NOW);
+    latest.take(0, &sum(8, 1, FUTURE), |_| {});
+    let mut replaced = Vec::new();
+    latest.take(1, &sum(10, 1, NOW), |request| replaced.push(request));
+    assert_eq!(replaced, [0]);
+
+    for requires_order in [false, true] {
+        let mut totals = RunningTotals::default();
+        totals.require_order(requires_order);
+        totals.convert(&sum_of(DELTA, 3, FUTURE - 1, FUTURE), 1, FUTURE);
+        let (converted, _) = totals.convert(&sum_of(DELTA, 4, NOW - 1, NOW), 1, NOW);
+        assert_eq!(found(&converted, CUMULATIVE), Ok((7, NOW - 1)));
+    }
+
+    let mut starts = StartTimes::default();
+    starts.convert(&sum(3, 0, FUTURE), StartTimePolicy::BehindFirst, FUTURE);
+    let converted = starts.convert(&sum(7, 0, NOW), StartTimePolicy::BehindFirst, NOW);
+    assert_eq!(found(&converted, CUMULATIVE).map(|(value, _)| value), Ok(4));
+}
+
+#[test]
 fn refused_delta_is_added_to_next_point() {
     let mut deltas = DeltaState::default();
     let convert = |deltas: &mut DeltaState, value, time| {

@@ -9,7 +9,7 @@ use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, se
 use super::undo_log::UndoLog;
 use super::{
     CUMULATIVE, Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState,
-    charge_series, convert, series_bytes,
+    charge_series, convert, follows_clock_error, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
@@ -239,6 +239,7 @@ impl RunningTotals {
                 .series
                 .find_or_insert(key, || Box::new(SeriesTotal::new(point, &amount))),
         };
+        series.follow_corrected_clock(point, now);
         series.seen = now;
         series.bytes = bytes;
         series.ring_key = self.ring_key;
@@ -296,6 +297,17 @@ impl SeriesTotal {
             known: Vec::with_capacity(KNOWN),
             seen: 0,
             bytes: 0,
+        }
+    }
+
+    /// Continues the total at a point's time, if the previous points were from the far future.
+    fn follow_corrected_clock(&mut self, point: ParsedPoint<'_>, now: u64) {
+        if follows_clock_error(self.latest.max(self.sent), point.time, now) {
+            self.latest = point.time.saturating_sub(1);
+            self.sent = self.sent.min(self.latest);
+            if self.start > point.time {
+                self.start = point.start.min(point.time);
+            }
         }
     }
 

@@ -1,4 +1,6 @@
-//! The wall clock for telemetry timestamps.
+//! The wall clock for telemetry timestamps, and limits on age that setting it does not affect.
+
+mod steps;
 
 use std::{
     sync::OnceLock,
@@ -8,6 +10,9 @@ use std::{
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use wal::ClockReading;
+
+use self::steps::ClockSteps;
 
 /// A simulated time and when it was set. It advances with tokio's clock, and is never set in a
 /// running gateway.
@@ -44,6 +49,46 @@ pub fn nanoseconds() -> u64 {
 /// The current Unix time in milliseconds.
 pub fn milliseconds() -> i64 {
     (nanoseconds() / 1_000_000).cast_signed()
+}
+
+/// The current Unix time in nanoseconds, for later comparison with a [`cutoff`]. It also checks the
+/// clock for a step, so call it once per request.
+pub fn activity_time() -> u64 {
+    observe_steps(|_| nanoseconds())
+}
+
+/// The Unix time in nanoseconds before which everything is older than `age`, even if the clock has
+/// been set since.
+pub fn cutoff(age: Duration) -> u64 {
+    let (now, advance) = observe_steps(|steps| (nanoseconds(), advance_of(steps, age)));
+    let age = age.saturating_add(advance).as_nanos();
+    now.saturating_sub(u64::try_from(age).unwrap_or(u64::MAX))
+}
+
+/// The most that steps of the clock have added to the apparent age of a time from the last `period`.
+pub fn recent_advance(period: Duration) -> Duration {
+    observe_steps(|steps| advance_of(steps, period))
+}
+
+/// The current Unix time in nanoseconds, and the sum of the clock's steps in milliseconds. State
+/// stays as old as it is if its times move by each change of that sum.
+pub fn with_total_steps() -> (u64, i64) {
+    observe_steps(|steps| (nanoseconds(), steps.total()))
+}
+
+fn advance_of(steps: &ClockSteps, period: Duration) -> Duration {
+    let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
+    Duration::from_millis(steps.advance_within(period).unsigned_abs())
+}
+
+fn observe_steps<T>(read: impl FnOnce(&ClockSteps) -> T) -> T {
+    static STEPS: Mutex<Option<ClockSteps>> = Mutex::new(None);
+
+    let mut steps = STEPS.lock();
+    let reading = ClockReading::now();
+    let steps = steps.get_or_insert_with(|| ClockSteps::new(reading));
+    steps.observe(reading);
+    read(steps)
 }
 
 /// The CPU time of the calling thread. Unlike elapsed time, it excludes throttling by a CPU limit.

@@ -54,6 +54,9 @@ pub trait SpanAggregator: Send + 'static {
     /// Whether no flush returns metrics until more spans are ingested.
     fn is_empty(&self) -> bool;
 
+    /// Moves the times from which ages count, after the clock was set by this many nanoseconds.
+    fn follow_clock_step(&mut self, _step: i64) {}
+
     /// Lets unpaired spans wait this much longer than configured, while there is space for them.
     fn extend_wait(&mut self, _grace: Duration) {}
 

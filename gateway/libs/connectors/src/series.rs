@@ -267,6 +267,13 @@ impl<V> SeriesTable<V> {
     pub(crate) fn expire(&mut self, since: u64) {
         self.0.retain(|_, series| series.seen > since);
     }
+
+    /// Keeps the series' ages after the clock was set.
+    pub(crate) fn follow_clock_step(&mut self, step: i64) {
+        for series in self.0.values_mut() {
+            series.seen = series.seen.saturating_add_signed(step);
+        }
+    }
 }
 
 impl SeriesTable<u64> {

@@ -132,6 +132,22 @@ impl SpanAggregator for ServiceGraph {
             && self.client.len() + self.server.len() == 0
     }
 
+    fn follow_clock_step(&mut self, step: i64) {
+        for edge in self.edges.values_mut() {
+            edge.since = edge.since.saturating_add_signed(step);
+        }
+        for table in [
+            &mut self.requests,
+            &mut self.failed,
+            &mut self.dropped,
+            &mut self.unpaired,
+        ] {
+            table.follow_clock_step(step);
+        }
+        self.client.follow_clock_step(step);
+        self.server.follow_clock_step(step);
+    }
+
     fn flush(&mut self, now: u64) -> Vec<u8> {
         self.expire(now, self.grace);
         let interval = FlushInterval { since: None, now };

@@ -124,6 +124,13 @@ impl SpanAggregator for SpanMetrics {
         self.resources.is_empty()
     }
 
+    fn follow_clock_step(&mut self, step: i64) {
+        self.flushed = self.flushed.saturating_add_signed(step);
+        for resource in self.resources.values_mut() {
+            resource.follow_clock_step(step);
+        }
+    }
+
     fn flush(&mut self, now: u64) -> Vec<u8> {
         self.flush_parts(now).concat()
     }

@@ -104,6 +104,20 @@ fn spans_are_paired_in_any_order() {
 }
 
 #[test]
+fn clock_step_does_not_change_how_long_a_span_waits() {
+    const DAY: u64 = 86_400 * SECOND;
+    let peer = encode_one_span("a", CLIENT, [1, 9], 5, &[("peer.service", "mail")]);
+    let key = series_key("request_total", "a", "virtual_node", "mail", "");
+    for (before, after) in [(DAY, 2 * DAY), (2 * DAY, DAY)] {
+        let mut graph = ServiceGraph::new(Arc::new(test_settings()), before);
+        graph.ingest(&peer, before);
+        graph.follow_clock_step(after.cast_signed() - before.cast_signed());
+        assert!(!last_values(&graph.flush(after + SECOND)).contains_key(&key));
+        assert!(last_values(&graph.flush(after + 2 * SECOND)).contains_key(&key));
+    }
+}
+
+#[test]
 fn request_fails_if_either_span_fails() {
     let mut failed = build_edge_span(SERVER, [2, 1], 5, &[]);
     failed.status = Some(Status {

@@ -275,4 +275,11 @@ impl ResourceState {
         self.durations.expire(since);
         self.events.expire(since);
     }
+
+    pub(super) fn follow_clock_step(&mut self, step: i64) {
+        self.seen = self.seen.saturating_add_signed(step);
+        self.calls.follow_clock_step(step);
+        self.durations.follow_clock_step(step);
+        self.events.follow_clock_step(step);
+    }
 }

@@ -246,6 +246,24 @@ fn exemplars_are_sent_once() {
 }
 
 #[test]
+fn clock_step_expires_no_series() {
+    const DAY: u64 = 86_400 * SECOND;
+    let settings = SpanMetricsSettings {
+        resource_expiration: Duration::from_secs(10),
+        series_expiration: Duration::from_secs(10),
+        ..test_settings()
+    };
+    let mut metrics = SpanMetrics::new(Arc::new(settings), 0);
+    let body = encode_spans(&[("service.name", "a")], vec![build_span("a", 1, &[])]);
+    metrics.ingest(&body, SECOND);
+    metrics.follow_clock_step(DAY.cast_signed());
+    for (second, resources) in [(2, 1), (3, 1), (12, 1), (13, 0)] {
+        let flushed = decode_metrics(&metrics.flush(DAY + second * SECOND));
+        assert_eq!(flushed.len(), resources, "{second}");
+    }
+}
+
+#[test]
 fn idle_series_expire() {
     let body =
         |service: &str| encode_spans(&[("service.name", service)], vec![build_span("a", 1, &[])]);

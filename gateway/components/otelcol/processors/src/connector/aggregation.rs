@@ -101,6 +101,8 @@ struct TenantAggregate<A: SpanAggregator> {
     unsent: Vec<OtlpPayload>,
     /// The last record included in `unsent`.
     flushed: wal::Position,
+    /// The sum of the clock's steps that the aggregate has followed, in milliseconds.
+    steps: i64,
 }
 
 impl<A: SpanAggregator> SpanAggregation<A> {
@@ -265,9 +267,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let tenant = self.key.tenant.clone();
         let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
-                let new = A::new(settings.clone(), clock::nanoseconds());
-                let parts =
-                    mem::replace(&mut counts.aggregate, new).flush_parts(clock::nanoseconds());
+                let now = counts.now();
+                let new = A::new(settings.clone(), now);
+                let parts = mem::replace(&mut counts.aggregate, new).flush_parts(now);
                 let unit = MetricConsumers::of_component(&ctx).unit();
                 counts.unsent.extend(requests::build_requests(parts, unit));
                 counts.flushed = counts.counted;
@@ -303,7 +305,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             && let Some(counts) = &mut self.counts
         {
             // The result is empty. It keeps the next delta from spanning the silence.
-            counts.aggregate.flush(clock::nanoseconds());
+            let now = counts.now();
+            counts.aggregate.flush(now);
         }
 
         let mut entries = vec![first];
@@ -336,7 +339,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let unit = MetricConsumers::of_component(&self.shared.ctx).unit();
         let flush = move |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
-                let parts = counts.aggregate.flush_parts(clock::nanoseconds());
+                let now = counts.now();
+                let parts = counts.aggregate.flush_parts(now);
                 counts.unsent = requests::build_requests(parts, unit);
                 counts.flushed = counts.counted;
             }
@@ -428,15 +432,28 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 impl<A: SpanAggregator> TenantAggregate<A> {
     fn new(settings: &Arc<A::Settings>, flushed_sequence: &wal::PersistentCounter) -> Self {
         let counted = wal::Position::from_sequence(flushed_sequence.get());
+        let (now, steps) = clock::with_total_steps();
         Self {
             settings: settings.clone(),
-            aggregate: A::new(settings.clone(), clock::nanoseconds()),
+            aggregate: A::new(settings.clone(), now),
             counted,
             metadata: None,
             own: false,
             unsent: Vec::new(),
             flushed: counted,
+            steps,
         }
+    }
+
+    /// The current time. Series and unpaired spans keep their ages if the clock has been set.
+    fn now(&mut self) -> u64 {
+        let (now, steps) = clock::with_total_steps();
+        let step = steps - mem::replace(&mut self.steps, steps);
+        if step != 0 {
+            self.aggregate
+                .follow_clock_step(step.saturating_mul(1_000_000));
+        }
+        now
     }
 
     fn process_entry(
@@ -455,7 +472,8 @@ impl<A: SpanAggregator> TenantAggregate<A> {
             Some(metadata) if metadata != context.metadata => metadata.in_common(&context.metadata),
             _ => context.metadata,
         });
-        self.aggregate.ingest(&body, clock::nanoseconds());
+        let now = self.now();
+        self.aggregate.ingest(&body, now);
         self.counted = entry.position;
         Ok(())
     }

@@ -205,7 +205,7 @@ impl ReloadState {
     /// Evicts the series that a restart would lose, for tenants at their limit. Without
     /// `max_staleness`, these tenants could otherwise never add a series again.
     fn evict_over_limit(&self) {
-        let before = clock::nanoseconds().saturating_sub(journal::RETENTION.as_nanos() as u64);
+        let before = clock::cutoff(journal::RETENTION);
         let tenants = self.over_limit.lock().clone();
         for tenant in tenants {
             let deltas = self.tenants.for_tenant(&tenant);
@@ -347,6 +347,7 @@ impl Component {
             let mut series = deltas.lock();
             limit.begin(series.charge());
             series.set_ring_key(ring_key);
+            series.set_time(clock::activity_time());
             let (converted, parts) = series.convert(&body, first, is_selected);
             let checked = limit.check(series.charge());
             if series.charge().is_over_limit() {

@@ -168,7 +168,7 @@ impl Component {
             series.set_source_hash(source_hash);
             series.require_order(requires_order);
             series.start_with_zero(is_per_node.then_some(connectors::INSTANCE));
-            let (converted, applied) = series.convert(&body, series_max, clock::nanoseconds());
+            let (converted, applied) = series.convert(&body, series_max, clock::activity_time());
             let checked = limit.check(series.charge());
             drop(series);
             // The guard is created here so that the change is rolled back if the caller is

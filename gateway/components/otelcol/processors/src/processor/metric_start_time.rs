@@ -181,7 +181,7 @@ impl Component {
             };
             let mut series = starts.lock();
             limit.begin(series.charge());
-            let converted = series.convert(&body, begin, clock::nanoseconds());
+            let converted = series.convert(&body, begin, clock::activity_time());
             limit.check(series.charge()).map(|()| converted)
         });
         let converted = converted.await??;

@@ -76,8 +76,7 @@ impl<S: ExpiringState> TenantStates<S> {
     pub(super) async fn sweep(&self, age: Duration, stop: CancellationToken) {
         let pause = age.clamp(Duration::from_secs(1), SWEEP);
         while stop.run_until_cancelled(sleep(pause)).await.is_some() {
-            let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
-            self.forget(clock::nanoseconds().saturating_sub(age));
+            self.forget(clock::cutoff(age));
         }
     }
 

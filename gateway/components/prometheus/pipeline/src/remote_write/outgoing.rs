@@ -543,6 +543,5 @@ fn compress_request(mut series: PrometheusPayload, index: Arc<SeriesIndex>) -> P
 
 /// The oldest timestamp within this age, in Unix milliseconds.
 pub(super) fn earliest_timestamp(age: Duration) -> i64 {
-    let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-    clock::milliseconds().saturating_sub(age).max(0)
+    (clock::cutoff(age) / 1_000_000).cast_signed()
 }

@@ -9,7 +9,6 @@ use engine::{
     graph::ComponentError,
 };
 use protos::{Signal, split_bytes};
-use support::clock;
 
 use super::{AggregationWorker, SharedState, TenantAggregate};
 
@@ -85,7 +84,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 
     async fn restore_unpaired(&mut self, spans: Bytes) -> Result<(), ComponentError> {
         self.work(spans.len(), move |counts| {
-            counts.aggregate.ingest(&spans, clock::nanoseconds());
+            let now = counts.now();
+            counts.aggregate.ingest(&spans, now);
         })
         .await
     }

@@ -118,6 +118,7 @@ impl TenantJournals {
             let encoded = latest.encode();
 
             let mut deltas = deltas.lock();
+            deltas.set_time(clock::activity_time());
             deltas.convert(&encoded, FirstPointPolicy::Dropped, |_| true);
             deltas.import(&encoded).map_err(|error| error.to_string())?;
             deltas.clear_ring_keys();
@@ -175,8 +176,7 @@ impl TenantJournals {
                 .map(|slot| slot.journal.clone())
                 .collect();
             for journal in all.iter().filter_map(|cell| cell.get()) {
-                let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
-                let before = clock::nanoseconds().saturating_sub(age);
+                let before = clock::cutoff(age.unwrap_or(RETENTION));
                 if let Err(error) = journal.merge(ctx.services().wal(), before).await {
                     let component = ctx.id();
                     tracing::warn!(%component, "failed to compact the cumulative values in the WAL: {error}");
@@ -243,14 +243,15 @@ impl CumulativeJournal {
         let opened = opened.await.map_err(|error| error.to_string())?;
         let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;
         queue.mark_as_state();
-        if begun.get() == 0 {
-            begun.add(clock::nanoseconds());
+        let now = clock::nanoseconds();
+        if !(1..=now).contains(&begun.get()) {
+            begun.add(now.wrapping_sub(begun.get()));
         }
         Ok(Self {
             key,
             queue,
             begun: begun.get(),
-            opened: clock::nanoseconds(),
+            opened: now,
             stale_before,
         })
     }
@@ -289,6 +290,7 @@ impl CumulativeJournal {
     /// Returns the last data point of each series, and the positions of all records.
     async fn read(&self) -> Result<(StoredValues, Vec<wal::Position>), ComponentError> {
         let mut latest = StoredValues::default();
+        latest.received.set_time(clock::nanoseconds());
         let mut records = Vec::new();
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         while (records.len() as u64) < self.queue.pending_records() {
