@@ -10,6 +10,7 @@ mod inputs;
 mod output;
 mod pending;
 mod relabel;
+mod rewind;
 mod watermark;
 mod window;
 
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::admit::SampleCounts;
+pub(crate) use self::{admit::AHEAD_MAX, rewind::SKEW_MAX};
 use self::{
     inputs::Inputs,
     output::Output,
@@ -52,6 +54,17 @@ pub struct Timing {
     pub delay: i64,
     /// How long the last value of an idle counter is kept.
     pub baseline_expiry: i64,
+}
+
+impl Timing {
+    /// The timing under which no baseline expires because the clock was set forward by `advance`.
+    #[must_use]
+    pub fn after_step(self, advance: i64) -> Self {
+        Self {
+            baseline_expiry: self.baseline_expiry + advance,
+            ..self
+        }
+    }
 }
 
 /// The time up to which input has been ingested.
@@ -213,10 +226,10 @@ impl Group {
     }
 
     pub(crate) fn has_expired(&self, clock: Clock, timing: &Timing) -> bool {
+        let is_finished = self.open_window.is_none() && self.pending.oldest_time().is_none();
         clock.now > self.expires_at(timing)
             && clock.now - self.last_arrival.max(clock.receiving_since) >= timing.delay
-            && self.open_window.is_none()
-            && self.pending.oldest_time().is_none()
+            && (is_finished || self.is_ahead_of(clock.now))
     }
 
     /// Orders two versions of a group. The backend's series continues the one that emitted last.

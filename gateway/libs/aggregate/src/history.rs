@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use hashbrown::HashMap;
 use parking_lot::{RwLock, RwLockReadGuard};
 
+use crate::group::AHEAD_MAX;
+
 /// Above this many metric names, all are evicted. The next samples restore those that are in use.
 const NAMES_MAX: usize = 100_000;
 
@@ -28,11 +30,15 @@ pub struct SplitHistory {
 }
 
 impl SplitHistory {
-    /// Returns `now`, but never less than before, because this node's clock can step back too.
+    /// Returns `now`, but not less than before after a small step back of this node's clock. After a
+    /// large one, samples from the false time are never compared with new ones.
     pub(crate) fn advance_clock(&self, now: i64) -> i64 {
-        self.last_accepted_at
-            .fetch_max(now, Ordering::Relaxed)
-            .max(now)
+        let previous = self.last_accepted_at.fetch_max(now, Ordering::Relaxed);
+        if previous > now + AHEAD_MAX {
+            self.last_accepted_at.store(now, Ordering::Relaxed);
+            return now;
+        }
+        previous.max(now)
     }
 
     pub(crate) fn read_names(&self) -> NameLookup<'_> {

@@ -11,7 +11,7 @@ use protos::{
 use crate::{
     Clock, GroupKey, RuleId, SampleCounts, StateError, Timing,
     entry::EntryHeader,
-    group::{GROUP_BYTES, Group},
+    group::{GROUP_BYTES, Group, SKEW_MAX},
     state,
 };
 
@@ -101,7 +101,12 @@ pub struct GroupTable {
     last_flush: u64,
     /// Whether backlogs must be applied without waiting for other senders.
     is_memory_low: bool,
-    last_takeover: i64,
+    /// The last takeover as it was recorded, and as it applies, after any rewinding.
+    last_takeover: (i64, i64),
+    /// The time of the last [`GroupTable::observe_clock`].
+    now: i64,
+    /// An upper bound of the groups' [`Group::latest_clock_time`].
+    latest_clock_time: i64,
 }
 
 impl GroupTable {
@@ -114,9 +119,32 @@ impl GroupTable {
     }
 
     /// Records that until `time`, another node may have received the input of groups that this table
-    /// lacks. Such gauges emit nothing until their inputs have had time to report.
-    pub fn record_takeover(&mut self, time: i64) {
-        self.last_takeover = self.last_takeover.max(time);
+    /// lacks. Such gauges emit nothing until their inputs have had time to report. Returns the
+    /// time that applies, which is earlier if the clock has been set back since.
+    pub fn record_takeover(&mut self, time: i64) -> i64 {
+        let (recorded, applied) = &mut self.last_takeover;
+        if std::mem::replace(recorded, time) != time {
+            *applied = time.max(*applied);
+        }
+        *applied
+    }
+
+    /// Sets the current time, and rewinds the groups if a clock was set back. Call it before
+    /// ingesting and flushing.
+    pub fn observe_clock(&mut self, now: i64) {
+        self.now = now;
+        self.last_takeover.1 = self.last_takeover.1.min(now);
+        if self.latest_clock_time <= now + SKEW_MAX {
+            return;
+        }
+
+        self.latest_clock_time = now;
+        for tracked in self.groups.values_mut() {
+            tracked.saved_at = tracked.saved_at.min(now);
+            if tracked.group.latest_clock_time() > now {
+                tracked.group.rewind_clock_times(now);
+            }
+        }
     }
 
     /// Adds encoded [`Entries`](crate::Entries) to their groups.
@@ -126,6 +154,9 @@ impl GroupTable {
         arrival: &Arrival<'_>,
         timing: &Timing,
     ) -> SampleCounts {
+        self.now = self.now.max(arrival.time);
+        self.latest_clock_time = self.latest_clock_time.max(arrival.time);
+
         let mut counts = SampleCounts::default();
         let mut remaining = series(entries).map(|entry| (entry, EntryHeader::read(entry)));
         let mut chunk = Vec::with_capacity(PREFETCH_ENTRIES);
@@ -177,7 +208,7 @@ impl GroupTable {
                 Entry::Occupied(slot) => slot.into_mut(),
                 Entry::Vacant(slot) if self.charge.grow(GROUP_BYTES) => {
                     let tracked_since = if header.aggregation.is_gauge() {
-                        self.last_takeover
+                        self.last_takeover.1
                     } else {
                         // An older series may have been counted in a group that has expired.
                         let horizon = arrival.time - timing.baseline_expiry;
@@ -194,9 +225,13 @@ impl GroupTable {
                 }
             };
 
-            counts += tracked
-                .group
-                .admit(&header, entry, arrival, timing, &mut self.charge);
+            counts += tracked.group.admit(
+                &header,
+                entry,
+                (arrival, self.now),
+                timing,
+                &mut self.charge,
+            );
             let oldest = tracked.unsaved_from.get_or_insert(arrival.sequence);
             *oldest = arrival.sequence.min(*oldest);
         }
@@ -308,6 +343,7 @@ impl GroupTable {
         for (key, group) in state::decode(state)? {
             self.groups.remove(&key);
             if let Some(group) = group {
+                self.latest_clock_time = self.latest_clock_time.max(group.latest_clock_time());
                 // It is due at once, so that frequent restarts cannot keep old flushes alive.
                 let mut tracked = TrackedGroup::new(group, 0);
                 tracked.saved_in = Some(number);
@@ -335,6 +371,7 @@ impl GroupTable {
             let own_version = self.groups.get(&key).map(|tracked| tracked.group.version());
             if let Some(mut group) = group.filter(|group| Some(group.version()) > own_version) {
                 group.owned_since = now;
+                self.latest_clock_time = self.latest_clock_time.max(group.latest_clock_time());
                 let mut tracked = TrackedGroup::new(group, now);
                 tracked.save(key, now, &mut flush);
                 self.groups.insert(key, tracked);

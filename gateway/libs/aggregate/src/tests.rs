@@ -1,6 +1,7 @@
 //! A single node with a simulated clock and journal, and the tests that use it.
 
 mod backlogs;
+mod clock_errors;
 mod counters;
 mod gauges;
 mod histograms;
@@ -72,6 +73,8 @@ struct TestNode {
     table: GroupTable,
     second: i64,
     receiving_since: i64,
+    /// How far the clock has been set forward.
+    advance: i64,
     /// Unacknowledged entries, with their sequence and arrival time.
     queue: Vec<(u64, i64, Vec<u8>)>,
     sequence: u64,
@@ -89,6 +92,7 @@ impl TestNode {
             table: GroupTable::default(),
             second: 0,
             receiving_since: EPOCH,
+            advance: 0,
             queue: Vec::new(),
             sequence: 0,
             journal: Vec::new(),
@@ -122,8 +126,9 @@ impl TestNode {
     }
 
     fn ingest(&mut self, sequence: u64, time: i64, entries: Vec<u8>) {
+        self.table.observe_clock(at(self.second));
         let arrival = Arrival {
-            time,
+            time: time.min(at(self.second)),
             sequence,
             tracked_since: &|_| EPOCH,
         };
@@ -138,9 +143,12 @@ impl TestNode {
                 now: at(self.second),
                 receiving_since: self.receiving_since,
             };
+            self.table.observe_clock(clock.now);
             let mut keys = self.table.keys();
             while !keys.is_empty() {
-                let flush = self.table.flush(&mut keys, clock, &TIMING);
+                let flush = self
+                    .table
+                    .flush(&mut keys, clock, &TIMING.after_step(self.advance));
                 self.commit(flush);
             }
         }

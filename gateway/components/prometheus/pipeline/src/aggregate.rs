@@ -144,7 +144,7 @@ impl graph::Component for Component {
             Box::pin(TenantWorker::run(aggregator.clone(), key, queue, idle))
         });
         let Some(transfer) = &self.transfer else {
-            aggregator.presence.resume_alone(clock::milliseconds());
+            aggregator.presence.resume_alone(aggregator.presence.now());
             return workers.await;
         };
 

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How far a timestamp may be in the future, as in Prometheus.
-const AHEAD_MAX: i64 = 10 * 60 * 1000;
+pub(crate) const AHEAD_MAX: i64 = 10 * 60 * 1000;
 
 /// The most series of one classic histogram.
 const OUTPUTS_MAX: usize = 4096;
@@ -49,6 +49,8 @@ struct EntryContext<'a> {
     header: &'a EntryHeader,
     input: usize,
     arrival: &'a Arrival<'a>,
+    /// The current time, which is later than the arrival while a queue is being read.
+    now: i64,
     timing: &'a Timing,
 }
 
@@ -57,7 +59,7 @@ impl Group {
         &mut self,
         header: &EntryHeader,
         entry: SeriesView<'_>,
-        arrival: &Arrival<'_>,
+        (arrival, now): (&Arrival<'_>, i64),
         timing: &Timing,
         charge: &mut StateCharge,
     ) -> SampleCounts {
@@ -84,6 +86,7 @@ impl Group {
             header,
             input,
             arrival,
+            now,
             timing,
         };
         if let Some(sample) = only_sample {
@@ -188,6 +191,8 @@ impl Group {
             counts.invalid += 1;
             return;
         }
+
+        self.follow_corrected_clock(timestamp, context.now, context.timing);
 
         // If the target's clock is ahead, a later sample counts this one's value from the start time.
         let precedes_start = !is_gauge && timestamp < start && start <= timestamp + AHEAD_MAX;

@@ -83,6 +83,15 @@ impl Output {
         }
     }
 
+    /// Moves its times back to `time`.
+    pub(super) fn rewind(&mut self, time: i64) {
+        self.first_sample = self.first_sample.map(|first| first.min(time));
+        self.exemplar_time = self.exemplar_time.min(time);
+        if let Some(total) = &mut self.native {
+            total.updated = total.updated.min(time);
+        }
+    }
+
     /// A total restarts when no live input has its layout, so that it regains its resolution. Until
     /// then, it ignores inputs with the other kind of buckets.
     pub(super) fn add_native(&mut self, increase: NativeHistogram, time: i64, flush: &mut Flush) {

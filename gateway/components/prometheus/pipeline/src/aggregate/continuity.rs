@@ -4,11 +4,14 @@ use std::collections::HashMap;
 
 use aggregate::RuleId;
 use engine::graph::ComponentContext;
+use parking_lot::Mutex;
 use support::clock;
 use wal::PersistentCounter;
 
 pub(super) struct Continuity {
-    rules_since: HashMap<RuleId, i64>,
+    rules_since: HashMap<RuleId, PersistentCounter>,
+    /// Guards changes of the counters.
+    rewinding: Mutex<()>,
 }
 
 impl Continuity {
@@ -22,7 +25,7 @@ impl Continuity {
             if since.get() == 0 {
                 set_counter(&since, clock::milliseconds());
             }
-            rules_since.insert(*rule, since.get().cast_signed());
+            rules_since.insert(*rule, since);
         }
         for since in wal.counters() {
             let rule = since
@@ -34,12 +37,25 @@ impl Continuity {
             }
         }
 
-        Ok(Self { rules_since })
+        Ok(Self {
+            rules_since,
+            rewinding: Mutex::default(),
+        })
     }
 
     /// When a rule was added, or `None` if it is not in this node's configuration.
     pub(super) fn rule_since(&self, rule: RuleId) -> Option<i64> {
-        self.rules_since.get(&rule).copied()
+        Some(self.rules_since.get(&rule)?.get().cast_signed())
+    }
+
+    /// Rewinds the times that were recorded while the clock was ahead.
+    pub(super) fn observe_clock(&self, now: i64) {
+        let _rewinding = self.rewinding.lock();
+        for since in self.rules_since.values() {
+            if since.get().cast_signed() > now {
+                set_counter(since, now);
+            }
+        }
     }
 }
 

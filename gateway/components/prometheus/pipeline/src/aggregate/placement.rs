@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use aggregate::GroupKey;
 use engine::cluster::{ClusterNode, OwnershipLease, OwnershipSnapshot, Ring, RingKey};
-use support::clock;
 
 use super::Aggregator;
 
@@ -98,7 +97,7 @@ impl Aggregator {
         if placement.owners.as_deref().is_some_and(is_in_ring) {
             let members = placement.shared_ring().map(|(_, ring)| ring.members());
             self.presence
-                .record_aggregation(members.unwrap_or_default(), clock::milliseconds());
+                .record_aggregation(members.unwrap_or_default(), self.presence.now());
         }
     }
 

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use engine::cluster::Quorum;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use support::clock;
 use wal::{PersistentCounter, Wal};
 
 use super::continuity::set_counter;
@@ -45,6 +46,8 @@ struct PresenceState {
     absence_max: i64,
     has_resumed: bool,
     waiting_since: Option<i64>,
+    /// The sum of the clock's steps that the times include.
+    steps: Option<i64>,
     /// For each member of the last ring, `aggregated_at` before it entered.
     replaced_at: HashMap<String, i64>,
 }
@@ -65,6 +68,40 @@ impl Presence {
             superseded_at: open_counter("superseded")?,
             state: Mutex::new(state),
         })
+    }
+
+    /// The current time, for the other methods.
+    pub(super) fn now(&self) -> i64 {
+        let mut state = self.state.lock();
+        let (now, steps) = clock::with_total_steps();
+        let now = (now / 1_000_000).cast_signed();
+        self.follow_clock(&mut state, now, steps);
+        now
+    }
+
+    /// A step of the clock is not an absence, so the times that are compared with it move too.
+    fn follow_clock(&self, state: &mut PresenceState, now: i64, steps: i64) {
+        // Otherwise it would supersede all input until that time.
+        if self.superseded_at() > now {
+            set_counter(&self.superseded_at, now);
+        }
+
+        let step = steps - state.steps.replace(steps).unwrap_or(steps);
+        if step == 0 {
+            return;
+        }
+        for counter in [&self.heartbeat, &self.aggregated_at] {
+            if counter.get() > 0 {
+                counter.add(step.cast_unsigned());
+            }
+        }
+        let times = state
+            .replaced_at
+            .values_mut()
+            .chain(&mut state.waiting_since);
+        for time in times.filter(|time| **time > 0) {
+            *time += step;
+        }
     }
 
     pub(super) fn set_delay(&self, delay: i64) {
@@ -242,6 +279,23 @@ mod tests {
             first.record_aggregation(&["a", "b"].map(String::from), later);
             first.record_aggregation(&["a", "b", "c"].map(String::from), later);
             assert_eq!(rejoin(&third, "c", &[&first, &second], later), Some(false));
+        });
+    }
+
+    #[tokio::test]
+    async fn clock_step_is_not_an_absence() {
+        const DAY: i64 = 86_400_000;
+        after_outage(|[first, second, third]| {
+            assert_eq!(rejoin(&first, "a", &[&second, &third], RETURN), Some(true));
+            for step in [0, DAY, 0] {
+                first.follow_clock(&mut first.state.lock(), RETURN + step, step);
+                assert!(!first.is_paused(RETURN + step), "{step}");
+                assert!(first.is_paused(RETURN + step + FAILURE_DETECTION + 1));
+            }
+
+            set_counter(&first.superseded_at, RETURN + DAY);
+            first.follow_clock(&mut first.state.lock(), RETURN, 0);
+            assert_eq!(first.superseded_at(), RETURN);
         });
     }
 

@@ -8,7 +8,6 @@ use engine::{
     graph::Health,
 };
 use futures::future::join_all;
-use support::clock;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -22,10 +21,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl PeerHandler for Presence {
     fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let report = self.report_to(
-            &String::from_utf8_lossy(&request.body),
-            clock::milliseconds(),
-        );
+        let report = self.report_to(&String::from_utf8_lossy(&request.body), self.now());
         let ack = PeerAck {
             message: serde_json::to_string(&report).ok(),
             ..PeerAck::default()
@@ -61,16 +57,16 @@ impl Aggregator {
                     &responses,
                     is_member,
                     cluster.known_members(),
-                    clock::milliseconds(),
+                    self.presence.now(),
                 );
             }
 
             if is_member && cluster.has_majority() {
                 self.presence
-                    .record_heartbeat(members.len().max(1), clock::milliseconds());
+                    .record_heartbeat(members.len().max(1), self.presence.now());
             }
             if was_member && !is_member && self.stores.are_empty() {
-                self.presence.record_handoff(clock::milliseconds());
+                self.presence.record_handoff(self.presence.now());
             }
             was_member |= is_member;
 
@@ -85,7 +81,7 @@ impl Aggregator {
     }
 
     pub(super) fn is_paused(&self) -> bool {
-        self.presence.is_paused(clock::milliseconds())
+        self.presence.is_paused(self.presence.now())
     }
 
     /// Waits for the end of a pause. Returns false if this node leaves the ring first.

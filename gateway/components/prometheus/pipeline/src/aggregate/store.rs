@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use aggregate::{Clock, Flush, GroupKey, GroupTable};
+use aggregate::{Clock, Flush, GroupKey, GroupTable, Timing};
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Payload, PrometheusPayload,
@@ -88,8 +88,22 @@ impl Aggregator {
                 ))?,
         };
 
+        let now = self.presence.now();
+        self.continuity.observe_clock(now);
+        store.table.observe_clock(now);
+        store.receiving_since = store.receiving_since.min(now);
+
         store.discard_superseded(&self.component, self.presence.superseded_at());
         Ok(OwnedMutexGuard::map(slot, |slot| slot.insert(store)))
+    }
+}
+
+impl Component {
+    /// The timing, with baselines kept for as much longer as the clock was recently set forward.
+    pub(super) fn current_timing(&self) -> Timing {
+        let retention = Duration::from_millis(2 * self.timing.baseline_expiry.unsigned_abs());
+        let advance = clock::recent_advance(retention);
+        self.timing.after_step(advance.as_millis() as i64)
     }
 }
 
@@ -183,6 +197,7 @@ impl GroupStore {
             now,
             receiving_since: self.receiving_since,
         };
+        let timing = component.current_timing();
         self.commit(component).await?;
         let is_combined = component
             .outputs
@@ -190,7 +205,7 @@ impl GroupStore {
             .find_combiner()
             .is_some();
         loop {
-            let flush = self.table.flush(&mut keys, clock, &component.timing);
+            let flush = self.table.flush(&mut keys, clock, &timing);
             if let Some(series) = &flush.mixed_layouts {
                 self.warn_about_layouts(component, series);
             }

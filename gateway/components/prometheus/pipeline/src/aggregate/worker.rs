@@ -236,7 +236,10 @@ impl TenantWorker {
                 continue;
             }
 
-            let accepted_at = accepted_at.max(store.superseded_at);
+            // The record may be from before the clock was set back.
+            let accepted_at = accepted_at
+                .max(store.superseded_at)
+                .min(clock::milliseconds());
             let (_, entries) = body_of(&self.key, &entry.record)?;
             let sequence = entry.position.sequence();
             self.replay_time = accepted_at;
@@ -308,8 +311,13 @@ impl TenantWorker {
         } = &*self.aggregator;
         let record = self.unacked.entry(sequence).or_default();
         // Input that was queued during a pause is a backlog, and the other nodes have one too.
-        let time = record.accepted_at.max(store.receiving_since);
-        let owner_since = self.aggregator.sole_owner_since();
+        let time = record
+            .accepted_at
+            .max(store.receiving_since)
+            .min(clock::milliseconds());
+        let owner_since = store
+            .table
+            .record_takeover(self.aggregator.sole_owner_since());
         let tracked_since = |rule| continuity.rule_since(rule).unwrap_or(time).max(owner_since);
 
         let arrival = Arrival {
@@ -317,7 +325,6 @@ impl TenantWorker {
             sequence,
             tracked_since: &tracked_since,
         };
-        store.table.record_takeover(owner_since);
         let counts = store.table.ingest(entries, &arrival, &component.timing);
         component
             .metrics
@@ -338,7 +345,7 @@ impl TenantWorker {
         let is_draining = component.ctx.services().shutdown().is_draining();
         let has_unread = self.reader.queue().pending_records() > self.unacked.len() as u64;
         let now = if has_unread {
-            self.replay_time
+            self.replay_time.min(clock::milliseconds())
         } else {
             clock::milliseconds()
         };
@@ -379,7 +386,7 @@ impl TenantWorker {
         if due.is_some() && component.transfer.is_some() {
             return WakeTime::NextTick;
         }
-        due.or_else(|| store.table.expires_at(&component.timing))
+        due.or_else(|| store.table.expires_at(&component.current_timing()))
             .map_or(WakeTime::Never, |time| {
                 let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
                 WakeTime::At(Instant::now() + Duration::from_millis(wait))
