@@ -417,7 +417,7 @@ impl<'a> HandoffSource<'a> {
             let records = prepare(&entries, queue, destination, is_earlier_release).await?;
 
             let encoded = entries.iter().zip(&records).filter_map(|(entry, record)| {
-                Some(self.encode(entry, record.as_ref()?, &header, start))
+                Some(self.encode(queue, entry, record.as_ref()?, &header, start))
             });
             let chunk = HandoffChunk {
                 records: encoded.collect(),
@@ -452,6 +452,7 @@ impl<'a> HandoffSource<'a> {
     /// Records of the queue from before `start` may be on another node than this record.
     fn encode(
         &self,
+        queue: &wal::Queue,
         entry: &wal::Entry,
         prepared: &wal::Record,
         header: &HandoffChunk,
@@ -471,7 +472,9 @@ impl<'a> HandoffSource<'a> {
                 start.max(handover),
             ),
             items: prepared.items,
-            accepted_milliseconds: accepted,
+            accepted_milliseconds: unix_milliseconds(
+                queue.corrected_time(entry.position, entry.record.accepted_at),
+            ),
         }
     }
 
