@@ -87,7 +87,7 @@ pub use state_charge::{StateCharge, StateMeter};
 pub use temporality::{
     AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, KeyedSeries,
     MovableState, RunningTotals, SentDeltas, StartTimePolicy, StartTimes, UndoableState, add_delta,
-    totals,
+    follows_clock_error, totals,
 };
 pub use translate::{FormatError, Translated};
 

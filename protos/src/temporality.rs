@@ -36,7 +36,7 @@ const AHEAD_MAX: u64 = 10 * 60 * 1_000_000_000;
 
 /// Whether a point at `time` follows one at `previous` that was stamped by a clock far ahead. The
 /// series would otherwise be out of order until that time. A time of 0 is unknown.
-pub(crate) fn follows_clock_error(previous: u64, time: u64, now: u64) -> bool {
+pub fn follows_clock_error(previous: u64, time: u64, now: u64) -> bool {
     previous > time.max(now).saturating_add(AHEAD_MAX)
         && now > 0
         && (1..=now.saturating_add(AHEAD_MAX)).contains(&time)

@@ -22,6 +22,7 @@ pub struct CredentialCache<T> {
 
 struct CachedCredentials<T> {
     credentials: T,
+    fetched_at: SystemTime,
     expiry: Option<SystemTime>,
     refresh_at: Option<SystemTime>,
 }
@@ -71,6 +72,7 @@ impl<T: Clone> CredentialCache<T> {
                 });
                 *self.entry.lock() = Some(CachedCredentials {
                     credentials: credentials.clone(),
+                    fetched_at: now,
                     expiry,
                     refresh_at,
                 });
@@ -89,7 +91,9 @@ impl<T: Clone> CredentialCache<T> {
     fn fresh(&self, now: SystemTime) -> Option<T> {
         let entry = self.entry.lock();
         let entry = entry.as_ref()?;
-        let is_fresh = entry.refresh_at.is_none_or(|at| now < at);
+        // An expiry that was computed while the clock was ahead is too late.
+        let is_set_back = now + MARGIN < entry.fetched_at;
+        let is_fresh = entry.refresh_at.is_none_or(|at| now < at && !is_set_back);
         is_fresh.then(|| entry.credentials.clone())
     }
 
@@ -98,6 +102,7 @@ impl<T: Clone> CredentialCache<T> {
         let mut entry = self.entry.lock();
         let entry = entry.as_mut()?;
         let expiry = entry.expiry.filter(|expiry| now < *expiry)?;
+        entry.fetched_at = entry.fetched_at.min(now);
         entry.refresh_at = Some(expiry.min(now + RETRY_INTERVAL));
         Some(entry.credentials.clone())
     }
@@ -120,6 +125,7 @@ mod tests {
             (3600, None, None),
             (3600, Some("second"), Some("second")),
             (6900, Some("third"), Some("third")),
+            (100, Some("set back"), Some("set back")),
         ] {
             let fetched = available.map(|key| (key, Some(at(now + 3600))));
             let fetch = std::future::ready(fetched.ok_or("unavailable"));

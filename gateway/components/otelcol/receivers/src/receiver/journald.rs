@@ -188,9 +188,9 @@ impl graph::Component for Component {
             PositionStore::open(self.ctx.services(), self.ctx.id(), journal_cursor::NAMES).await?;
         let position = positions.for_key(CURSOR_KEY)?;
         let saved_time = positions.for_key(FIRST_RUN_KEY)?;
-        let first_run = saved_time
-            .get()
-            .map_or(clock::nanoseconds() / 1000, |[time, ..]| time);
+        // The clock may have been ahead at the first run.
+        let now = clock::nanoseconds() / 1000;
+        let first_run = saved_time.get().map_or(now, |[time, ..]| now.min(time));
         saved_time.set([first_run; 8]);
 
         let mut process = self

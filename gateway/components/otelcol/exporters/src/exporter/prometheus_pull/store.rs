@@ -7,7 +7,8 @@ use std::{
 };
 
 use engine::{batch::Tenant, graph::ComponentContext};
-use protos::{DataPoint, MetricKind, StateCharge, add_delta};
+use protos::{DataPoint, MetricKind, StateCharge, add_delta, follows_clock_error};
+use support::clock;
 use tokio::time::Instant;
 
 use super::translate::{SeriesUpdate, TranslatedRequest, TranslationSettings};
@@ -118,7 +119,12 @@ impl StoredSeries {
         // Counts of events with the same timestamp are equal without being retries.
         let is_interval = next.view().start_time_unix_nano() != time;
         match delta {
-            None => Ok((time >= self.point.view().time_unix_nano()).then_some(next)),
+            None => {
+                let previous = self.point.view().time_unix_nano();
+                let is_newer =
+                    time >= previous || follows_clock_error(previous, time, clock::nanoseconds());
+                Ok(is_newer.then_some(next))
+            }
             Some(hash) if is_interval && self.deltas.contains(&hash) => Ok(None),
             Some(_) => self.point.plus(next).map(Some),
         }
