@@ -337,14 +337,14 @@ fn limits_for_a_shared_file_system_are_passed_as_variables() {
             Some(50_000_000_000),
         ),
         (
-            json!({"storage": {"size": "5e9", "minFree": null}}),
+            json!({"storage": {"size": "5000M", "minFree": null}}),
             "16%",
             Some(5_000_000_000),
         ),
         (
-            json!({"storage": {"size": 10_737_418_241_u64, "minFree": 0}}),
+            json!({"storage": {"size": "10Gi", "minFree": 0}}),
             "0%",
-            Some(10_737_418_241),
+            Some(10 << 30),
         ),
     ] {
         let release = HelmRelease::render(&values);
@@ -352,6 +352,13 @@ fn limits_for_a_shared_file_system_are_passed_as_variables() {
         assert_eq!(value("CORTEN_STORAGE_MIN_FREE"), Some(min_free), "{values}");
         let found = value("CORTEN_STORAGE_DEFAULT_BUDGET").map(|bytes| bytes.parse().unwrap());
         assert_eq!(found, budget, "{values}");
+    }
+
+    // The API server accepts a number as a quantity, but the Rust types turn it into a string.
+    for size in [json!(5_000_000_000_u64), json!("5e9")] {
+        let output = render_chart(CHART, &json!({"storage": {"size": size}}));
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("value: \"5000000000\""), "{size}: {text}");
     }
 }
 
