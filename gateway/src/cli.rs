@@ -278,6 +278,16 @@ pub struct RunOptions {
     )]
     pub storage_min_free: Option<::wal::FreeSpace>,
 
+    /// Deletes dead letters whose data was accepted longer ago than this, such as 168h, even if a
+    /// replay could deliver them. With 0s, they do not expire
+    #[arg(
+        long = "storage.dead-letter-max-age",
+        default_value = "0s",
+        value_name = "DURATION",
+        value_parser = duration
+    )]
+    pub dead_letter_max_age: Duration,
+
     /// How long to remember OTLP and profile requests for deduplication, such as 10m. If a client
     /// resends a request because it missed the response, Corten acknowledges it again but delivers
     /// it only once. Requests are duplicates if their tenant, retained headers and body are

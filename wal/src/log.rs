@@ -1,6 +1,7 @@
 //! Opens the WAL, commits to it and closes it.
 
 pub(crate) mod appender;
+mod cap;
 pub(crate) mod cleaner;
 pub(crate) mod counter;
 pub(crate) mod eviction;
@@ -532,6 +533,7 @@ impl Wal {
         drop(index);
 
         let remaining = self
+            .shared()
             .room_bytes(live)
             .map(|free| free.saturating_add(expendable));
         (live.saturating_sub(expendable), remaining)
@@ -589,7 +591,7 @@ impl Wal {
             disk_bytes: directory_bytes(&recovery::store_path(path))
                 + directory_bytes(&path.join(segment::DIRECTORY)),
             owed_bytes: pending_bytes,
-            room_bytes: self.room_bytes(pending_bytes),
+            room_bytes: self.shared().room_bytes(pending_bytes),
             memtable_bytes: memory(RocksStore::memtable_bytes)
                 + memory(|store| store.buffer().bytes()),
             table_bytes: memory(RocksStore::table_bytes),
@@ -611,17 +613,6 @@ impl Wal {
             disk_reads: metrics.disk_reads.load(Ordering::Relaxed),
             health: metrics.health(),
         }
-    }
-
-    /// The least of the remaining budget, the usable disk space and the space on a shared disk.
-    fn room_bytes(&self, pending_bytes: u64) -> Option<u64> {
-        let options = &self.inner.shared.options;
-        let budget = options.budget_bytes;
-        let budget = budget.map(|budget| budget.saturating_sub(pending_bytes));
-        let shared_disk = self.shared_disk_space();
-        let shared_disk = shared_disk.map(|space| space.free_bytes(pending_bytes));
-        let limits = [budget, disk::usable_bytes(options), shared_disk];
-        limits.into_iter().flatten().min()
     }
 
     fn shared_disk_space(&self) -> Option<SharedDiskSpace> {

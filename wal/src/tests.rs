@@ -4,6 +4,7 @@ mod basics;
 mod behind;
 mod budgets;
 mod bulk;
+mod cap;
 pub(crate) mod clock;
 mod corruption;
 mod counters;

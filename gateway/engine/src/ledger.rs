@@ -629,7 +629,7 @@ impl LedgerState {
         )?;
         family(
             "corten_dead_letter_evicted_items",
-            "Number of dead-lettered items that were evicted to make space for newer data",
+            "Number of dead-lettered items that were evicted to make space for newer data, or at their maximum age",
             MetricType::Counter,
             // The only other way to lose dead letters is an operator's command.
             &|stats| {

@@ -45,6 +45,7 @@ pub use state_budget::StateBudget;
 use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
+    delivery::DeadLetters,
     ledger::Ledger,
     net::{AdminAuth, ListenerRegistry},
     storage,
@@ -97,17 +98,6 @@ struct ServicesInner {
     metrics: MetricsRegistry,
     logs: LogHandle,
     trace_tracker: TraceTracker,
-}
-
-/// Makes the dead letters of an earlier run yield to live data.
-fn make_dead_letters_expendable(wal: &wal::Wal) {
-    for stats in wal.iter_queues() {
-        if let Some(destination) = crate::batch::dead_letters_of(&stats.name)
-            && let Some(queue) = wal.find_queue(&stats.name)
-        {
-            queue.make_expendable(wal::Pool::Destination(destination.into()));
-        }
-    }
 }
 
 impl Services {
@@ -202,7 +192,7 @@ impl Services {
     pub fn open(&self, wal: wal::Wal) {
         storage::register_metrics(&wal, &self.metrics);
         self.shared.ledger.follow(wal.clone());
-        make_dead_letters_expendable(&wal);
+        DeadLetters::new(wal.clone()).limit_existing();
         let already = self.shared.wal.set(wal).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }

@@ -388,8 +388,8 @@ impl<'a> HeldReplica<'a> {
                     continue;
                 };
 
-                let queue = self.open_queue(&key, held.level).await?;
                 let record = envelope.into_record(payload, message.timestamp);
+                let queue = self.open_queue(&key, held.level, &record).await?;
                 if record_id(queue.name(), &record) != id {
                     continue;
                 }
@@ -425,12 +425,21 @@ impl<'a> HeldReplica<'a> {
         Ok(())
     }
 
-    async fn open_queue(&self, key: &QueueKey, level: u64) -> Result<wal::Queue, wal::Error> {
+    async fn open_queue(
+        &self,
+        key: &QueueKey,
+        level: u64,
+        record: &wal::Record,
+    ) -> Result<wal::Queue, wal::Error> {
         let reader = self.reader;
         if self.kind == HeldKind::DeadLetters {
             let letters = DeadLetters::of_gateway(reader.log.ctx.services());
             return letters
-                .queue(&reader.destination, key.tenant.as_str())
+                .queue_for_records(
+                    &reader.destination,
+                    key.tenant.as_str(),
+                    std::slice::from_ref(record),
+                )
                 .await;
         }
 

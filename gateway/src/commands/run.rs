@@ -386,6 +386,7 @@ async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wa
         .within(memory.limit())
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
+    storage.expendable_age = Some(options.dead_letter_max_age).filter(|age| !age.is_zero());
     storage.request_age = if options.repeat_window.is_zero() {
         engine::ingest::REQUEST_ID_WINDOW
     } else {

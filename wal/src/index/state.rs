@@ -1,6 +1,7 @@
 //! The in-memory state of one queue: its position, ledger, window and tail.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -14,7 +15,7 @@ use crate::index::ledger::{Outcome, QueueLedger};
 use crate::index::pool::Pool;
 use crate::index::tail::TailCache;
 use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
-use crate::options::QueueLimits;
+use crate::options::{Options, Policy, QueueLimits};
 
 /// Limits the size of the progress, which is written with every commit.
 const SAVED_RANGES_MAX: usize = 256;
@@ -28,6 +29,8 @@ pub(crate) struct QueueState {
     pub(crate) pool: Option<Pool>,
     /// The pool whose free share it uses, if it is expendable.
     pub(crate) expendable_in: Option<Pool>,
+    /// Whether it is expendable, and limited to a small part of the WAL.
+    pub(crate) is_capped: bool,
     /// Its share of its pool, relative to the other queues. At least 1.
     pub(crate) weight: u32,
     /// Whether its records are evicted first when space runs out.
@@ -80,6 +83,7 @@ impl QueueState {
             limits: None,
             pool: None,
             expendable_in: None,
+            is_capped: false,
             weight: 1,
             is_orphaned: false,
             holds_state: false,
@@ -102,6 +106,15 @@ impl QueueState {
             persisted_ledger: QueueLedger::default(),
             live_ledger: QueueLedger::default(),
         }
+    }
+
+    /// The age at which its records are dropped in the background.
+    pub(crate) fn expiry_age(&self, options: &Options) -> Option<Duration> {
+        if self.expendable_in.is_some() {
+            return options.expendable_age;
+        }
+        let limits = self.limits();
+        limits.age.filter(|_| limits.policy == Policy::DropOldest)
     }
 
     pub(crate) fn limits(&self) -> QueueLimits {

@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::log::cap::check_caps;
 use crate::log::shared::SharedState;
 use crate::log::sync_schedule::SyncSchedule;
 use crate::log::writer::WriterJob;
-use crate::options::Policy;
 use crate::park_hook::run_park_hook;
 use crate::recovery;
 use crate::store::disk;
@@ -83,6 +83,7 @@ fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
         sync_watermarks(&shared, &mut watermarks);
         shared.index().prune_backlogged();
         expire_old_records(&shared);
+        check_caps(&shared);
         back_up_metadata(&shared, &mut backup);
         if let Err(error) = reclaim_disk_space(&shared) {
             tracing::debug!(%error, "failed to reclaim WAL disk space");
@@ -177,14 +178,14 @@ fn expire_old_records(shared: &SharedState) {
     let index = shared.index();
     let mut jobs = Vec::new();
     for (id, queue) in index.backlogs() {
-        let Some(age) = queue.limits().age else {
+        let Some(age) = queue.expiry_age(&shared.options) else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
         let has_expired = queue
             .unread_since
             .is_some_and(|time| shared.clock.steady_ms(time) < before_ms);
-        if queue.limits().policy == Policy::DropOldest && has_expired {
+        if has_expired {
             jobs.push(WriterJob::Expire { id, before_ms });
         }
     }

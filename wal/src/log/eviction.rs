@@ -350,7 +350,7 @@ impl WalWriter {
     }
 
     /// Drops a queue's undispatched records, oldest first, while `should_drop` returns true.
-    fn drop_while(
+    pub(super) fn drop_while(
         &self,
         id: u32,
         reason: &str,

@@ -149,6 +149,16 @@ impl Queue {
         }
     }
 
+    /// Like [`Queue::make_expendable`], and limits the capped queues of `pool` together to about a
+    /// hundredth of the WAL's capacity, or one record. The excess is dropped in the background, with
+    /// the reason `budget_cap`.
+    pub fn make_capped(&self, pool: Pool) {
+        self.make_expendable(pool);
+        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
+            queue.is_capped = true;
+        }
+    }
+
     /// Declares that the queue stores state, until the WAL is closed. Its records are then not a
     /// [backlog](crate::Wal::backlogs), and do not expire in the background.
     pub fn mark_as_state(&self) {

@@ -18,7 +18,7 @@ use crate::log::writer::WriterJob;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
 use crate::shared_disk::{SharedDiskLimits, SharedDiskSpace};
 use crate::store::RocksStore;
-use crate::store::disk::DiskUsage;
+use crate::store::disk::{self, DiskUsage};
 use crate::store::read_watermark::ReadWatermark;
 
 /// Polling interval while waiting for a reader to finish its chunk.
@@ -102,6 +102,17 @@ impl SharedState {
         }
         let buffered_bytes = self.store().map_or(0, |store| store.buffer().bytes());
         Some(self.shared_disk.space(disk(), buffered_bytes))
+    }
+
+    /// The least of the remaining budget, the usable disk space and the space on a shared disk.
+    pub(crate) fn room_bytes(&self, pending_bytes: u64) -> Option<u64> {
+        let options = &self.options;
+        let budget = options.budget_bytes;
+        let budget = budget.map(|budget| budget.saturating_sub(pending_bytes));
+        let shared_disk = self.shared_disk_space(|| disk::read_usage(&options.path));
+        let shared_disk = shared_disk.map(|space| space.free_bytes(pending_bytes));
+        let limits = [budget, disk::usable_bytes(options), shared_disk];
+        limits.into_iter().flatten().min()
     }
 
     /// Locks the index. It never waits or does I/O, so the lock is held for microseconds.

@@ -55,6 +55,10 @@ pub(crate) enum WriterJob {
         id: u32,
         before_ms: u64,
     },
+    /// Drop the records of each pool's capped queues that exceed `bytes_max`.
+    Cap {
+        bytes_max: u64,
+    },
     /// Write progress `delay` after the last progress write, unless a group carries it first.
     Progress {
         delay: Duration,
@@ -169,6 +173,7 @@ impl WalWriter {
                     let _ = reply.send(self.ensure_writable());
                 }
                 Ok(WriterJob::Expire { id, before_ms }) => self.expire(id, before_ms),
+                Ok(WriterJob::Cap { bytes_max }) => self.enforce_caps(bytes_max),
                 #[cfg(test)]
                 Ok(WriterJob::Checkpoint { reply }) => {
                     self.appender.checkpoint_all(&self.shared);

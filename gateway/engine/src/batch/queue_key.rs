@@ -195,9 +195,28 @@ pub fn dead_letters_name(component: &str, tenant: &str) -> String {
     }
 }
 
+/// Follows the tenant in the name of a queue of capped letters. It is not valid in a tenant's name.
+/// Earlier versions read it as part of that name, and so can list and replay the letters.
+const CAPPED: &str = "[capped]";
+
+/// Like [`dead_letters_name`], for the letters of which only the newest are kept.
+pub fn capped_letters_name(component: &str, tenant: &str) -> String {
+    format!("{DEAD_LETTERS}@{tenant}{CAPPED}/{component}")
+}
+
+/// Whether this is the name of a queue of capped letters.
+pub fn has_capped_letters(name: &str) -> bool {
+    split_dead_letters_name(name).is_some_and(|(tenant, _)| tenant.ends_with(CAPPED))
+}
+
 /// Returns the tenant and the component of a dead-letter queue. A queue without a tenant can hold
 /// letters of any tenant.
 pub fn parse_dead_letters_name(name: &str) -> Option<(&str, &str)> {
+    let (tenant, component) = split_dead_letters_name(name)?;
+    Some((tenant.strip_suffix(CAPPED).unwrap_or(tenant), component))
+}
+
+fn split_dead_letters_name(name: &str) -> Option<(&str, &str)> {
     let name = name.strip_prefix(DEAD_LETTERS)?;
     name.strip_prefix('@')
         .map_or(Some(("", name)), |rest| rest.split_once('/'))
@@ -276,6 +295,10 @@ mod tests {
             for tenant in ["", "logs"] {
                 let name = dead_letters_name(component, tenant);
                 assert_eq!(parse_dead_letters_name(&name), Some((tenant, component)));
+                let capped = capped_letters_name(component, tenant);
+                assert_eq!(parse_dead_letters_name(&capped), Some((tenant, component)));
+                assert!(has_capped_letters(&capped) && !has_capped_letters(&name));
+                assert!(Tenant::new(&format!("{tenant}{CAPPED}")).is_err());
                 assert!(QueueKey::parse(&name).is_none(), "{name}");
             }
             let key = QueueKey {

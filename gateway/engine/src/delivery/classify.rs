@@ -6,6 +6,7 @@
 //! of known backends are looked up in their models first; any other error never implies that data
 //! was stored.
 
+pub(super) mod capping;
 mod cortex;
 pub mod exemplars;
 pub mod html;
@@ -284,7 +285,7 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
 fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
     let message = sanitize_message(&partial.message);
     match u64::try_from(partial.rejected) {
-        Ok(rejected) if rejected > 0 => DeliveryVerdict::partial_success(rejected, message),
+        Ok(rejected) if rejected > 0 => DeliveryVerdict::partial_success(rejected, partial.message),
         _ if message.is_empty() => DeliveryVerdict::Delivered,
         // Mimir does not count the points of every error, but it has rejected at least one.
         _ if matches!(
@@ -292,7 +293,10 @@ fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict 
             Some((_, ErrorMeaning::Rejected(.., cause))) if cause != RejectionCause::EmptyMetric
         ) =>
         {
-            DeliveryVerdict::partial_success(1, message)
+            DeliveryVerdict::Rejected(Rejection {
+                is_lower_bound: true,
+                ..Rejection::partial_success(1, partial.message)
+            })
         }
         _ => {
             tracing::warn!("backend accepted all data with a warning: {message}");

@@ -30,6 +30,8 @@ pub struct DeadLetter {
     pub items: u64,
     /// Set if `frame` is a whole request of this many items, of which the backend stored a part.
     pub request_items: Option<u64>,
+    /// Whether it is mostly a copy of stored data, so that only the newest such letters are kept.
+    pub is_capped: bool,
     /// The reason in the ledger, such as `invalid` or `too_large`.
     pub reason: String,
     /// The backend's error message, on one line.
@@ -64,6 +66,7 @@ impl DeadLetter {
             first: 0,
             items: entry.record.items,
             request_items: None,
+            is_capped: false,
             reason: reason.to_owned(),
             message: message.to_owned(),
             refused_at: SystemTime::now(),
@@ -117,6 +120,7 @@ impl DeadLetter {
             "tenant": self.key.tenant.as_str(),
             "items": self.items,
             "partlyStored": self.request_items.is_some(),
+            "capped": self.is_capped,
             "requestItems": self.body_items(),
             "bytes": self.frame.bytes.len(),
             "reason": self.reason,
@@ -144,6 +148,7 @@ impl DeadLetter {
             message: sanitize_message(&self.message),
             refused_at_milliseconds: to_unix_milliseconds(self.refused_at),
             request_items: self.request_items,
+            is_capped: self.is_capped,
         });
         self.record(&attributes, self.items, self.accepted_at)
     }
@@ -175,6 +180,7 @@ impl DeadLetter {
             first: letter.first,
             items: record.items,
             request_items: letter.request_items,
+            is_capped: letter.is_capped,
             reason: letter.reason,
             message: letter.message,
             refused_at: UNIX_EPOCH + Duration::from_millis(letter.refused_at_milliseconds),
@@ -240,6 +246,7 @@ mod tests {
             first: 2,
             items: 3,
             request_items: None,
+            is_capped: false,
             reason: "invalid".to_owned(),
             message: "trace id is too short".to_owned(),
             refused_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_123),

@@ -95,6 +95,8 @@ pub(super) struct StoredDeadLetter {
     pub(super) refused_at_milliseconds: u64,
     #[prost(uint64, optional, tag = "8")]
     pub(super) request_items: Option<u64>,
+    #[prost(bool, tag = "9")]
+    pub(super) is_capped: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome};
+use super::{
+    classify::rejections::{KnownRejection, RejectionCause, ValidItemsOutcome},
+    dead_letter::sanitize_message,
+};
 use crate::net::client::NoResponseError;
 
 /// How long data is retried after an error that OTLP does not retry, which is longer than a restart.
@@ -111,6 +114,8 @@ pub struct Rejection {
     pub cause: RejectionCause,
     /// The number of rejected items, if the backend stored the others and reported it.
     pub rejected: Option<u64>,
+    /// Whether the backend may have rejected more items than `rejected`.
+    pub is_lower_bound: bool,
 }
 
 impl RetryCause {
@@ -160,6 +165,17 @@ impl ItemOutcomes {
 }
 
 impl Rejection {
+    pub(super) fn partial_success(rejected: u64, error: String) -> Self {
+        Self {
+            reason: "partial_success",
+            message: sanitize_message(&error),
+            full_message: error,
+            valid_items: ValidItemsOutcome::Stored,
+            rejected: Some(rejected),
+            ..Self::default()
+        }
+    }
+
     /// Adds what the error message reveals.
     #[must_use]
     pub fn known(self, known: KnownRejection) -> Self {
@@ -184,13 +200,7 @@ impl DeliveryVerdict {
 
     /// A successful response that reports this many rejected items without naming them.
     pub fn partial_success(rejected: u64, message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection {
-            reason: "partial_success",
-            message: message.into(),
-            valid_items: ValidItemsOutcome::Stored,
-            rejected: Some(rejected),
-            ..Rejection::default()
-        })
+        Self::Rejected(Rejection::partial_success(rejected, message.into()))
     }
 
     /// A retryable failure.

@@ -87,9 +87,11 @@ impl ErrorRule {
             self.meaning,
             ErrorMeaning::Rejected(..) | ErrorMeaning::Ancillary
         );
-        status.map_or(is_rejection, has_status)
-            && self.phrases.iter().any(|phrase| message.contains(phrase))
-            && (self.condition)(message)
+        status.map_or(is_rejection, has_status) && self.appears_in(message)
+    }
+
+    fn appears_in(&self, message: &str) -> bool {
+        self.phrases.iter().any(|phrase| message.contains(phrase)) && (self.condition)(message)
     }
 }
 
@@ -100,28 +102,49 @@ pub(super) fn find_error(
     status: Option<u16>,
     message: &str,
 ) -> Option<(&'static BackendModel, ErrorMeaning)> {
-    let message = without_label_values(message.trim()).to_ascii_lowercase();
-    let models: &[&'static BackendModel] = match signal {
-        Signal::Metrics if message.contains(mimir::ID_PREFIX) => &[&mimir::MODEL],
-        // Prometheus is last, because the others wrap the errors of its storage.
-        Signal::Metrics => &[
-            &mimir::MODEL,
-            &cortex::MODEL,
-            &thanos::MODEL,
-            &prometheus::MODEL,
-        ],
-        Signal::Logs => &[&loki::MODEL],
-        Signal::Traces => &[&tempo::MODEL],
-        Signal::Profiles => &[&pyroscope::MODEL],
-    };
-
-    models.iter().find_map(|&model| {
+    let message = normalize(message);
+    models_for(signal, &message).iter().find_map(|&model| {
         let rule = model
             .rules
             .iter()
             .find(|rule| rule.matches(status, &message))?;
         Some((model, rule.meaning))
     })
+}
+
+/// The meanings of all errors in a [normalized](normalize) message, whatever its status.
+pub(super) fn find_all_errors(signal: Signal, message: &str) -> Vec<ErrorMeaning> {
+    let rules = models_for(signal, message)
+        .iter()
+        .flat_map(|model| model.rules);
+    let found = rules.filter(|rule| rule.appears_in(message));
+    found.map(|rule| rule.meaning).collect()
+}
+
+/// The form of a message in which phrases are searched.
+pub(super) fn normalize(message: &str) -> String {
+    without_label_values(message.trim()).to_ascii_lowercase()
+}
+
+fn models_for(signal: Signal, message: &str) -> &'static [&'static BackendModel] {
+    // Prometheus is last, because the others wrap the errors of its storage.
+    static METRICS: [&BackendModel; 4] = [
+        &mimir::MODEL,
+        &cortex::MODEL,
+        &thanos::MODEL,
+        &prometheus::MODEL,
+    ];
+    static LOGS: [&BackendModel; 1] = [&loki::MODEL];
+    static TRACES: [&BackendModel; 1] = [&tempo::MODEL];
+    static PROFILES: [&BackendModel; 1] = [&pyroscope::MODEL];
+
+    match signal {
+        Signal::Metrics if message.contains(mimir::ID_PREFIX) => &METRICS[..1],
+        Signal::Metrics => &METRICS,
+        Signal::Logs => &LOGS,
+        Signal::Traces => &TRACES,
+        Signal::Profiles => &PROFILES,
+    }
 }
 
 impl ErrorMeaning {

@@ -3,6 +3,9 @@
 //! Each destination has a queue for each tenant's letters. These queues are
 //! [expendable](wal::Queue::make_expendable): they use the free part of the destination's share of the
 //! WAL, and when space runs out, the tenant with the most for its weight loses its oldest letters.
+//!
+//! A queue drops its records in order, so [capped](DeadLetter::is_capped) letters have queues of
+//! their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +16,14 @@ use super::{
 };
 use crate::{
     batch::{
-        Signal, TenantWeights, component_of, dead_letters_name, dead_letters_of,
-        parse_dead_letters_name,
+        Signal, TenantWeights, capped_letters_name, component_of, dead_letters_name,
+        dead_letters_of, has_capped_letters, parse_dead_letters_name,
     },
     boxed,
     services::Services,
 };
 
-/// The most queues of a destination. Further tenants share the queue without a tenant.
+/// The most capped queues of a destination, and the most other ones. Further tenants share the queue without a tenant.
 const QUEUES_MAX: usize = 1000;
 
 /// The bytes and letters after which a list ends. They are divided equally between the queues.
@@ -143,9 +146,11 @@ impl DeadLetters {
         letters: &[DeadLetter],
     ) -> Result<(), wal::CommitError> {
         let mut appends = Vec::new();
-        for letters in letters.chunk_by(has_same_tenant) {
+        for letters in letters.chunk_by(has_same_queue) {
             let tenant = &letters[0].key.tenant;
-            let queue = self.queue(component, tenant.as_str()).await;
+            let queue = self
+                .queue(component, tenant.as_str(), letters[0].is_capped)
+                .await;
             let queue = queue.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
             queue.set_weight(self.weights.weight_for(tenant));
             appends.extend(letters.iter().map(|letter| wal::Append {
@@ -267,7 +272,8 @@ impl DeadLetters {
     }
 
     /// The queues that may hold selected letters, each with its destination. The queue without a
-    /// tenant is the first of its destination, because it has the letters of earlier versions.
+    /// tenant is the first of its destination, because it has the letters of earlier versions. Capped
+    /// letters are last, so that a replay first sends the data that the backend lacks.
     fn queues(&self, selection: &DeadLetterSelection) -> Vec<(String, wal::Queue)> {
         let mut queues = BTreeMap::new();
         for stats in self.wal.iter_queues().filter(|stats| stats.records > 0) {
@@ -280,40 +286,85 @@ impl DeadLetters {
                 && selection.tenant.as_deref().is_none_or(is_tenant)
                 && let Some(queue) = self.wal.find_queue(&stats.name)
             {
-                queues.insert((destination.to_owned(), tenant.to_owned()), queue);
+                let is_capped = has_capped_letters(&stats.name);
+                queues.insert(
+                    (destination.to_owned(), is_capped, tenant.to_owned()),
+                    queue,
+                );
             }
         }
         queues
             .into_iter()
-            .map(|((destination, _), queue)| (destination, queue))
+            .map(|((destination, ..), queue)| (destination, queue))
             .collect()
     }
 
-    /// Opens the queue for a tenant's dead letters.
+    /// Opens the queue for a tenant's dead letters that another node has stored as these records.
     ///
     /// # Errors
     /// Fails if the queue cannot be created.
-    pub async fn queue(&self, destination: &str, tenant: &str) -> Result<wal::Queue, wal::Error> {
-        let mut name = dead_letters_name(destination, tenant);
-        if self.wal.find_queue(&name).is_none() && self.count_queues(destination) >= QUEUES_MAX {
-            name = dead_letters_name(destination, "");
+    pub async fn queue_for_records(
+        &self,
+        destination: &str,
+        tenant: &str,
+        records: &[wal::Record],
+    ) -> Result<wal::Queue, wal::Error> {
+        let is_capped = |record| DeadLetter::decode(record).is_ok_and(|letter| letter.is_capped);
+        let are_capped = records.iter().all(is_capped);
+        self.queue(destination, tenant, are_capped).await
+    }
+
+    /// Applies the limits to the letters of an earlier run.
+    pub(crate) fn limit_existing(&self) {
+        for name in self.wal.queue_names(|name| dead_letters_of(name).is_some()) {
+            if let Some(queue) = self.wal.find_queue(&name) {
+                limit_queue(&queue);
+            }
+        }
+    }
+
+    async fn queue(
+        &self,
+        destination: &str,
+        tenant: &str,
+        is_capped: bool,
+    ) -> Result<wal::Queue, wal::Error> {
+        let name_for = if is_capped {
+            capped_letters_name
+        } else {
+            dead_letters_name
+        };
+        let is_sibling = |name: &str| {
+            dead_letters_of(name) == Some(destination) && has_capped_letters(name) == is_capped
+        };
+        let mut name = name_for(destination, tenant);
+        if self.wal.find_queue(&name).is_none()
+            && self.wal.queue_names(is_sibling).len() >= QUEUES_MAX
+        {
+            name = name_for(destination, "");
         }
 
         let queue = open_queue(&self.wal, name).await?;
-        queue.make_expendable(wal::Pool::Destination(destination.into()));
+        limit_queue(&queue);
         Ok(queue)
-    }
-
-    fn count_queues(&self, destination: &str) -> usize {
-        let queues = self.wal.iter_queues();
-        queues
-            .filter(|stats| dead_letters_of(&stats.name) == Some(destination))
-            .count()
     }
 }
 
-fn has_same_tenant(letter: &DeadLetter, other: &DeadLetter) -> bool {
-    letter.key.tenant == other.key.tenant
+/// Makes a queue of dead letters yield to live data, and applies the cap if its name has one.
+fn limit_queue(queue: &wal::Queue) {
+    let Some(destination) = dead_letters_of(queue.name()) else {
+        return;
+    };
+    let pool = wal::Pool::Destination(destination.into());
+    if has_capped_letters(queue.name()) {
+        queue.make_capped(pool);
+    } else {
+        queue.make_expendable(pool);
+    }
+}
+
+fn has_same_queue(letter: &DeadLetter, other: &DeadLetter) -> bool {
+    letter.key.tenant == other.key.tenant && letter.is_capped == other.is_capped
 }
 
 /// Finds a queue without changing its limits, or creates it.
@@ -351,6 +402,7 @@ mod tests {
             first: 0,
             items: 1,
             request_items: None,
+            is_capped: false,
             reason: "invalid".to_owned(),
             message: "bad".to_owned(),
             refused_at: SystemTime::now(),
@@ -449,7 +501,7 @@ mod tests {
             letter.frame.bytes = vec![0; 1 << 20].into();
             store.write_dead_letters("x", &[letter]).await.unwrap();
         }
-        let source = store.queue("x", "").await.unwrap();
+        let source = store.queue("x", "", false).await.unwrap();
 
         let deliver = async {
             while source.pending_records() == LETTERS || source.reader().is_err() {
@@ -482,7 +534,12 @@ mod tests {
         assert!((2..4).contains(&(heavy.len() / light.len())));
         assert!((BUDGET / 2..=BUDGET * 3 / 4).contains(&store.wal.stats().owed_bytes));
 
-        let stats = store.queue("x", "light").await.unwrap().stats().unwrap();
+        let stats = store
+            .queue("x", "light", false)
+            .await
+            .unwrap()
+            .stats()
+            .unwrap();
         assert_eq!(stats.dropped["budget_log"], (1..light[0]).sum::<u64>());
         store.wal.close();
     }
@@ -514,6 +571,47 @@ mod tests {
             assert!(store.wal.stats().owed_bytes <= BUDGET);
             store.wal.close();
         }
+    }
+
+    #[tokio::test]
+    async fn capped_letters_are_limited_after_a_restart_and_replayed_with_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, 1000 * BUDGET);
+        let letters = (1..=40).map(|origin| DeadLetter {
+            is_capped: origin > 20,
+            ..large_letter("a", origin)
+        });
+        let letters: Vec<_> = letters.collect();
+        store.write_dead_letters("x", &letters).await.unwrap();
+        store.wal.close();
+
+        let store = open_store(&directory, BUDGET);
+        store.limit_existing();
+        while scan_origins(&store, "a").await.len() > 21 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        let all = DeadLetterSelection::default();
+        assert_eq!(store.replay(&all).await.unwrap().letters, 21);
+        assert_delivers(&store, "x/logs/a", (1..=20).chain([40])).await;
+        store.wal.close();
+    }
+
+    #[tokio::test]
+    async fn records_of_another_node_are_capped_only_if_all_are_marked() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, BUDGET);
+        let records = [true, false].map(|is_capped| {
+            let letter = DeadLetter {
+                is_capped,
+                ..sample_letter(1)
+            };
+            letter.encode()
+        });
+        for (records, is_capped) in [(&records[..1], true), (&records[..], false)] {
+            let queue = store.queue_for_records("x", "a", records).await.unwrap();
+            assert_eq!(has_capped_letters(queue.name()), is_capped);
+        }
+        store.wal.close();
     }
 
     #[tokio::test]

@@ -196,7 +196,7 @@ impl HandoffInbox {
 
         let route = self.route(state, chunk)?;
         let inherited = inherit_records(&route, chunk, records)?;
-        let queue = self.open_queue(route, records).await?;
+        let queue = self.open_queue(route, records, &inherited).await?;
         let was_empty = queue.pending_records() == 0;
         let append = |record| wal::Append {
             queues: (&queue).into(),
@@ -255,6 +255,7 @@ impl HandoffInbox {
         &self,
         route: InboxRoute<'_>,
         records: &[HandoffRecord],
+        inherited: &[wal::Record],
     ) -> Result<wal::Queue, InboxError> {
         let wal = self.services.wal().clone();
         let bytes: u64 = records.iter().map(HandoffRecord::stored_bytes).sum();
@@ -263,7 +264,10 @@ impl HandoffInbox {
                 return Err(InboxError::NoSpace);
             }
             InboxRoute::DeadLetters(tenant, local) => {
-                return Ok(DeadLetters::new(wal).queue(&local.name, tenant).await?);
+                let letters = DeadLetters::new(wal);
+                return Ok(letters
+                    .queue_for_records(&local.name, tenant, inherited)
+                    .await?);
             }
             InboxRoute::Backlog(name) => (name, wal::Pool::Staging),
             InboxRoute::Inherited(name, lookup) => {

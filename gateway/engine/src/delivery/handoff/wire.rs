@@ -7,7 +7,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    batch::{QueueKey, Tenant, parse_dead_letters_name},
+    batch::{QueueKey, Tenant, dead_letters_name, parse_dead_letters_name},
     services::AddressDigest,
 };
 
@@ -48,6 +48,10 @@ pub(super) struct HandoffChunk {
 
 impl HandoffChunk {
     pub(super) fn into_bytes(mut self) -> Bytes {
+        // All versions know this name. The records show which letters are capped.
+        if let Some((tenant, destination)) = parse_dead_letters_name(&self.queue) {
+            self.queue = dead_letters_name(destination, tenant);
+        }
         let tenant = match parse_dead_letters_name(&self.queue) {
             Some((name, _)) => Tenant::new(name).ok(),
             None => QueueKey::parse(&self.queue).map(|(_, key)| key.tenant),

@@ -110,6 +110,7 @@ impl QueueConsumer {
                     first: first - span.start,
                     items: counted,
                     request_items: loss.partly_stored.as_ref().map(|_| items.len() as u64),
+                    is_capped: loss.is_capped,
                     reason: loss.reason.to_owned(),
                     message: message.clone(),
                     refused_at: SystemTime::now(),

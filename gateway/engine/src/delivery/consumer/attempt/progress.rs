@@ -77,6 +77,8 @@ pub(crate) struct UndeliveredItems {
     /// The sub-request among whose items the rejected ones are, if the backend did not name them.
     /// `range` then only gives their number.
     pub(crate) partly_stored: Option<Range<u64>>,
+    /// See [`crate::delivery::DeadLetter::is_capped`].
+    pub(crate) is_capped: bool,
 }
 
 impl RequestProgress {
@@ -223,12 +225,14 @@ impl RequestProgress {
         items: u64,
         reason: &'static str,
         message: String,
+        is_capped: bool,
     ) {
         self.losses.push(UndeliveredItems {
             range: last_items(sub, items),
             reason,
             message: Some(message),
             partly_stored: Some(sub.range.clone()),
+            is_capped,
         });
     }
 
@@ -256,6 +260,7 @@ impl RequestProgress {
                 reason,
                 message,
                 partly_stored: None,
+                is_capped: false,
             }),
         }
     }

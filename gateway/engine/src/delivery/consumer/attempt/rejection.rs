@@ -11,7 +11,10 @@ use super::{
 use crate::delivery::{
     PayloadFormat, Rejection,
     bisect::error_parser::{RejectionRules, count_named_lines, split_by_reason},
-    classify::rejections::{RejectionCause, ValidItemsOutcome},
+    classify::{
+        capping::is_capped,
+        rejections::{RejectionCause, ValidItemsOutcome},
+    },
     consumer::window::merged_request::MergedRequest,
     dead_letter::sanitize_message,
 };
@@ -30,6 +33,7 @@ impl RequestSender {
         sub: SubRequest,
     ) {
         if self.payload_format.signal() == Signal::Logs
+            && rejection.rejected.is_none()
             && let Some(lines) = count_named_lines(&rejection.full_message, sub.items())
             && self.finds_named_streams(rejection, request)
         {
@@ -55,7 +59,8 @@ impl RequestSender {
         }
         let rejected = rejection.rejected.unwrap_or(items);
         let rejected = rejected.min(items.saturating_sub(stored_before)).max(1);
-        progress.reject_some(&sub, rejected, reason, message);
+        let is_capped = is_capped(self.key.signal, rejection, items);
+        progress.reject_some(&sub, rejected, reason, message, is_capped);
     }
 
     fn finds_named_streams(&self, rejection: &Rejection, request: &MergedRequest) -> bool {
