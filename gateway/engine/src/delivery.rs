@@ -48,6 +48,7 @@ pub use dead_letter::{
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
 pub use destination::{Destination, ExportRequest, SendFuture, admit};
+pub(crate) use endpoints::endpoint_history_owner;
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{

@@ -12,6 +12,7 @@ mod minority;
 mod router;
 
 pub use backlog::InputBacklog;
+pub(crate) use backlog::remove_worker_state;
 pub use dedup::REQUEST_ID_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{ShardFormat, ShardRouter};

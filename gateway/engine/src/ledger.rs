@@ -17,6 +17,7 @@ mod pause;
 mod rates;
 mod recent;
 mod relabel;
+mod release;
 mod retryable_failure;
 
 use std::{
@@ -32,6 +33,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
+pub(crate) use self::release::ledger_counter_owner;
 pub use self::{
     account::{LedgerAccount, QueueBacklog},
     forecast::FillForecast,

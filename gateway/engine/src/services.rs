@@ -2,6 +2,7 @@
 //! metrics.
 
 mod backend_address;
+mod component_lifetime;
 mod configured;
 mod fan_out;
 mod outage_log;

@@ -1,4 +1,4 @@
-//! Finds queued data that no configured component will deliver.
+//! Handles the queued data and the series that removed components leave behind.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -30,12 +30,10 @@ impl App {
                 continue;
             };
             let id = component_of(destination);
-            // The components of a remote configuration are unknown until it has been fetched.
-            let may_be_remote = is_remote(id) && self.services.remote_graph().is_awaited();
             let is_orphaned = if configured.contains(id) {
                 self.services.queues().is_stranded(&stats.name)
             } else {
-                !may_be_remote
+                !self.may_be_remote(id)
             };
             if let Some(queue) = wal.find_queue(&stats.name) {
                 queue.set_orphaned(is_orphaned);
@@ -52,6 +50,17 @@ impl App {
             .ledger()
             .set_without_consumer(orphans.keys().cloned().collect());
         orphans
+    }
+
+    /// Releases the series of removed components, until the process exits.
+    pub async fn release_removed_components(&self) {
+        let is_awaited = |id: &str| self.may_be_remote(id);
+        self.services.release_removed_components(is_awaited).await;
+    }
+
+    /// The components of a remote configuration are unknown until it has been fetched.
+    fn may_be_remote(&self, id: &str) -> bool {
+        is_remote(id) && self.services.remote_graph().is_awaited()
     }
 
     /// Logs a warning for each orphan.

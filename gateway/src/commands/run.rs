@@ -316,6 +316,11 @@ async fn start_background_tasks(
         (app.clone(), storage.to_owned()),
         |(app, directory)| async move { app.services().maintain_tenants(&directory).await },
     ));
+    engine::task::spawn(restart_on_panic(
+        "release of removed components",
+        app.clone(),
+        |app| async move { app.release_removed_components().await },
+    ));
     if app.services().cluster().is_clustered() {
         engine::task::spawn(restart_on_panic(
             "shared tenant limits",

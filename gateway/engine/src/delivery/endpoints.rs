@@ -15,6 +15,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(crate) use self::history::endpoint_history_owner;
 use self::history::{EndpointHistory, RecordedEndpoint};
 use crate::{
     services::{Services, SharedEndpoint},

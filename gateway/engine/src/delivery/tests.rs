@@ -2,6 +2,7 @@
 
 mod backends;
 mod capacity;
+mod capped;
 pub(super) mod clock;
 mod compression;
 mod dispatch;
@@ -9,6 +10,7 @@ mod idle;
 mod latency;
 mod named_lines;
 mod outage;
+mod removed;
 mod simulation;
 
 use std::{

@@ -252,7 +252,7 @@ impl InputBacklog {
         self.queues.lock().remove(key);
         self.set_exporting(key, false);
         if let Some(journal) = journal {
-            self.remove_journal(journal).await;
+            remove_journal(services.wal(), journal).await;
         }
         true
     }
@@ -277,18 +277,10 @@ impl InputBacklog {
             if QueueKey::journal_tenant(name, id).is_some_and(|tenant| !tenants.contains(tenant))
                 && let Some(journal) = wal.find_queue(name).and_then(|queue| queue.reader().ok())
             {
-                self.remove_journal(journal).await;
+                remove_journal(wal, journal).await;
             }
         }
         Ok(())
-    }
-
-    /// Holding the only reader ensures that the component is not using the journal. After a failure,
-    /// the next sweep retries.
-    async fn remove_journal(&self, journal: wal::Reader) {
-        let wal = self.ctx.services().wal().clone();
-        let remove = move || wal.remove_queue(journal.queue().name());
-        let _ = wal::spawn_blocking(remove).await;
     }
 
     /// Removes the counters whose queue or journal no longer exists.
@@ -481,4 +473,26 @@ impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.stage(batch))
     }
+}
+
+/// Removes the journal and the counters of a queue that was removed after its component.
+pub(crate) async fn remove_worker_state(wal: &wal::Wal, queue: &str) {
+    let Some((component, key)) = QueueKey::parse(queue) else {
+        return;
+    };
+    wal.remove_counter(&format!("{PROGRESS_PREFIX}{queue}"), None);
+
+    let name = key.journal_name(component);
+    if let Some(journal) = wal.find_queue(&name).and_then(|queue| queue.reader().ok()) {
+        remove_journal(wal, journal).await;
+        wal.remove_counter(&name, None);
+    }
+}
+
+/// Holding the only reader ensures that the component is not using the journal. After a failure,
+/// the component's next sweep retries.
+async fn remove_journal(wal: &wal::Wal, journal: wal::Reader) {
+    let wal = wal.clone();
+    let remove = move || wal.remove_queue(journal.queue().name());
+    let _ = wal::spawn_blocking(remove).await;
 }

@@ -1,6 +1,10 @@
 //! The ledger's totals over the last hour, sampled at a fixed interval for rate charts.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{HashSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -59,19 +63,38 @@ impl Ledger {
     /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts,
     /// whose rates may be outdated.
     pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Arc<[LedgerAccount]> {
+        let mut rows = self.shared.history.samples.lock();
         let accounts = self.sample_accounts();
         self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
             signals: sum_by_signal(&accounts, is_forwarder),
             written: self.shared.wal.get().map_or(0, wal::Wal::written_bytes),
         };
-        let rows = &self.shared.history.samples;
-        let mut rows = rows.lock();
         if rows.len() == ROWS_MAX {
             rows.pop_front();
         }
         rows.push_back(row);
         accounts
+    }
+
+    /// Subtracts the totals of these components from all samples, so that no rate changes when
+    /// `remove` removes their counts.
+    pub(super) fn remove_from_history(&self, names: &HashSet<String>, remove: impl FnOnce()) {
+        let mut rows = self.shared.history.samples.lock();
+        let mut accounts = self.accounts();
+        accounts.retain(|account| names.contains(&account.component));
+        remove();
+        *self.shared.history.idle.lock() = None;
+
+        let removed = sum_by_signal(&accounts, |_| false);
+        for row in &mut *rows {
+            for (totals, removed) in row.signals.iter_mut().zip(removed) {
+                totals.received = totals.received.saturating_sub(removed.received);
+                totals.refused = totals.refused.saturating_sub(removed.refused);
+                totals.delivered = totals.delivered.saturating_sub(removed.delivered);
+                totals.lost = totals.lost.saturating_sub(removed.lost);
+            }
+        }
     }
 
     /// Returns the accounts, and samples their delivery rates.

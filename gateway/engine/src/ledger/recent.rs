@@ -1,7 +1,7 @@
 //! Recent losses and refusals with their reasons, derived from the ledger's counters.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, HashSet, VecDeque},
     time::Duration,
 };
 
@@ -85,6 +85,17 @@ pub(super) struct IncidentLog {
     baseline: Option<(Instant, bool)>,
 }
 
+impl IncidentLog {
+    /// Restarts the counts of these components at 0. Their recent losses are still reported.
+    pub(super) fn remove_components(&mut self, names: &HashSet<String>) {
+        for (incident, (highest, _)) in &mut self.losses.0 {
+            if names.contains(&incident.component) {
+                *highest = 0;
+            }
+        }
+    }
+}
+
 /// Each counter's highest value, and its increases within a window.
 #[derive(Debug, Default)]
 struct CounterWindow(BTreeMap<Incident, (u64, VecDeque<(Instant, u64)>)>);
@@ -114,6 +125,8 @@ impl CounterWindow {
                 ));
             }
         }
+        self.0
+            .retain(|_, (highest, increases)| *highest > 0 || !increases.is_empty());
         recent.sort_by_key(|(_, items)| std::cmp::Reverse(*items));
         recent
     }

@@ -28,6 +28,11 @@ pub(super) const RELEASED: &str = "[released]";
 pub(super) struct SeriesOffsets(BTreeMap<LedgerLabels, i64>);
 
 impl SeriesOffsets {
+    pub(super) fn remove_components(&mut self, names: &HashSet<String>) {
+        self.0
+            .retain(|labels, _| !names.contains(&labels.component));
+    }
+
     /// As in a move between queues, pending items leave the old series and are accepted again.
     fn relabel_queue(
         &mut self,

@@ -1,7 +1,7 @@
 //! Tracks which destinations are running and who may read each queue.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -122,6 +122,14 @@ impl QueueLockRegistry {
             is_ordered,
         };
         self.handoff_profiles.lock().insert(name, profile);
+    }
+
+    pub(super) fn remove_addresses(&self, destinations: &HashSet<String>) {
+        // The destinations of a load balancer share the entry `COMPONENT#`.
+        let is_listed = |name: &str| destinations.contains(name.trim_end_matches('#'));
+        self.handoff_profiles
+            .lock()
+            .retain(|name, _| !is_listed(name));
     }
 
     fn read_profile<T>(&self, destination: &str, read: fn(&HandoffProfile) -> T) -> Option<T> {

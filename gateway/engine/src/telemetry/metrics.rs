@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     fmt,
     sync::{Arc, Weak},
 };
@@ -39,8 +39,8 @@ struct RegistryState {
 }
 
 impl MetricsRegistry {
-    /// Returns a component's registry. Its instances share it, and its series are exposed until the
-    /// last handle is dropped.
+    /// Returns the registry of a component, or of one of its destinations. Its instances share it,
+    /// and its series are exposed until the last handle is dropped.
     #[must_use]
     pub fn for_component(&self, component: &Arc<str>) -> Self {
         let components = &mut self.shared.lock().components;
@@ -167,17 +167,11 @@ impl MetricsRegistry {
 
     fn gather(&self) -> Result<EncodedFamilies, fmt::Error> {
         let mut text = String::new();
-        let components: Vec<_> = {
-            let state = self.shared.lock();
+        let mut registries = VecDeque::from([self.shared.clone()]);
+        while let Some(shared) = registries.pop_front() {
+            let state = shared.lock();
             text::encode_registry(&mut text, &state.registry)?;
-            state
-                .components
-                .values()
-                .filter_map(Weak::upgrade)
-                .collect()
-        };
-        for shared in components {
-            text::encode_registry(&mut text, &shared.lock().registry)?;
+            registries.extend(state.components.values().filter_map(Weak::upgrade));
         }
 
         let mut families = EncodedFamilies::parse(&text);

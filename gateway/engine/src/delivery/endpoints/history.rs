@@ -16,7 +16,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::batch::QueueKey;
+use crate::batch::{QueueKey, component_of};
 
 const DEFAULT: &str = "endpoint";
 const LIST: &str = "endpoint-list";
@@ -174,6 +174,15 @@ impl EndpointHistory {
         };
         let names = self.present.iter().chain(self.last_listed.keys());
         names.filter_map(successor).collect()
+    }
+}
+
+/// The component whose endpoints this persistent counter describes, if it is such a counter.
+pub(crate) fn endpoint_history_owner(counter: &str) -> Option<&str> {
+    match counter.split_once('/')? {
+        (DEFAULT, rest) => rest.rsplit_once('/').map(|(component, _)| component),
+        (LIST | SUCCESSOR, _) => parse_counter_name(counter).map(|(.., queue)| component_of(queue)),
+        _ => None,
     }
 }
 

@@ -32,6 +32,7 @@ use crate::{
         parking::FIRST_PARKED,
         permits::DestinationPermits,
     },
+    telemetry::MetricsRegistry,
 };
 
 /// How long a consumer waits after a panic. The record that caused it is still at the cursor.
@@ -77,6 +78,8 @@ pub(super) struct ConsumerSupervisor<'a> {
     permits: Arc<DestinationPermits>,
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
+    /// The destination's own registry, because a component can outlive its destinations.
+    metrics: MetricsRegistry,
     running: HashMap<PairKey, RunningConsumers>,
     /// A task returns its queue if that is to be suspended.
     tasks: JoinSet<Option<SuspendedQueue>>,
@@ -144,6 +147,11 @@ impl<'a> ConsumerSupervisor<'a> {
             settings,
             stop: stop.clone(),
             limits: HashMap::new(),
+            metrics: sender
+                .ctx
+                .services()
+                .metrics()
+                .for_component(&sender.name()),
             running: HashMap::new(),
             tasks: JoinSet::new(),
             suspended: FuturesUnordered::new(),
@@ -295,12 +303,7 @@ impl<'a> ConsumerSupervisor<'a> {
             let services = sender.ctx.services();
             share(
                 if services.ledger().tenant_label(&key.tenant) == key.tenant {
-                    AdaptiveConcurrency::with_metric(
-                        services.metrics(),
-                        &sender.name(),
-                        key,
-                        ceiling,
-                    )
+                    AdaptiveConcurrency::with_metric(&self.metrics, &sender.name(), key, ceiling)
                 } else {
                     AdaptiveConcurrency::without_metric(ceiling)
                 },
@@ -330,11 +333,7 @@ impl<'a> ConsumerSupervisor<'a> {
                 .remove(key)
                 .is_some_and(|limit| limit.has_metric)
         {
-            AdaptiveConcurrency::remove_metric(
-                self.sender.ctx.services().metrics(),
-                &self.sender.name(),
-                key,
-            );
+            AdaptiveConcurrency::remove_metric(&self.metrics, &self.sender.name(), key);
         }
     }
 
@@ -438,11 +437,7 @@ impl<'a> ConsumerSupervisor<'a> {
                 .iter()
                 .any(|(_, queue)| services.wal().find_queue(queue.name()).is_some());
             self.limits.remove(&pair_key.1);
-            AdaptiveConcurrency::remove_metric(
-                services.metrics(),
-                &self.sender.name(),
-                &pair_key.1,
-            );
+            AdaptiveConcurrency::remove_metric(&self.metrics, &self.sender.name(), &pair_key.1);
         }
         has_leftovers
     }

@@ -1,0 +1,31 @@
+//! Tests of which dead letters are capped.
+
+use super::*;
+
+#[test]
+fn only_a_request_with_few_rejected_items_is_capped() {
+    clock::run(async {
+        let responses = [(1, "bad value"), (1, "too old"), (2, "bad value"), (20, "")];
+        let verdicts =
+            responses.map(|(items, error)| DeliveryVerdict::partial_success(items, error));
+        let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts(verdicts), settings());
+        rig.run();
+        for _ in responses {
+            rig.submit("a", logs(1..=20), 20).await.unwrap();
+            rig.drained("a").await;
+        }
+
+        let store = DeadLetters::new(rig.services.wal().clone());
+        let mut lists = store.list(&DeadLetterSelection::default()).await.unwrap();
+        let mut letters = lists.remove(0).letters;
+        letters.sort_by_key(|letter| letter.origin);
+        let capped: Vec<_> = letters.iter().map(|letter| letter.is_capped).collect();
+        assert_eq!(capped, [true, false, false, false]);
+        let queues = rig
+            .services
+            .wal()
+            .queue_names(crate::batch::has_capped_letters);
+        assert_eq!(queues, ["dead-letters/@a[capped]/otelcol.exporter.otlp.x"]);
+        rig.end().await;
+    });
+}
