@@ -24,6 +24,21 @@ tests:
         eval_time: 29m
         exp_samples: []
 
+  - name: dead letters that are evicted for space fire an alert, and those over the cap do not
+    interval: 1m
+    input_series:
+      - { series: 'corten_dead_letter_evicted_items_total{instance="a", component="capped"}', values: 0+100x15 }
+      - { series: 'corten_dead_letter_expired_items_total{instance="a", component="capped"}', values: 0+100x15 }
+      - { series: 'corten_dead_letter_evicted_items_total{instance="a", component="full"}', values: 0+101x15 }
+      - { series: 'corten_dead_letter_expired_items_total{instance="a", component="full"}', values: 0+100x15 }
+      - { series: 'corten_dead_letter_evicted_items_total{instance="b", component="earlier_release"}', values: 0+1x15 }
+    promql_expr_test:
+      - expr: count by (alertname, component) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="CortenDeadLettersEvicted", component="full"}', value: 1 }
+          - { labels: '{alertname="CortenDeadLettersEvicted", component="earlier_release"}', value: 1 }
+
   - name: a paused queue fires an alert when it fills up, but not when it falls behind
     interval: 1m
     input_series:

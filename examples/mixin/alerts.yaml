@@ -19,7 +19,7 @@ groups:
           summary: "The backend of {{ $labels.component }} rejected {{ $labels.signal }} ({{ $labels.reason }}). See the Queues page of {{ $labels.instance }} for the error."
           runbook_url: docs/troubleshoot/runbooks.md#cortendeadletters
       - alert: CortenDeadLettersEvicted
-        expr: increase(corten_dead_letter_evicted_items_total[10m]) > 0
+        expr: increase((corten_dead_letter_evicted_items_total - corten_dead_letter_expired_items_total or corten_dead_letter_evicted_items_total)[10m:1m]) > 0
         labels:
           severity: warning
         annotations:

@@ -28,6 +28,7 @@ pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::clock::RecordTime;
 use crate::format::metadata::{
@@ -75,6 +76,8 @@ pub(crate) struct WalIndex {
     pub(crate) backlogged: BTreeSet<u32>,
     /// The queues that have been made expendable.
     pub(crate) expendable: BTreeSet<u32>,
+    /// The age at which their records are dropped.
+    pub(crate) expendable_age: Option<Duration>,
     pub(crate) counters: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,

@@ -263,6 +263,12 @@ impl Wal {
         pool
     }
 
+    /// Drops the records of [expendable](Queue::make_expendable) queues at this age, with the reason
+    /// `budget_age`, until the WAL is closed.
+    pub fn expire_expendable_after(&self, age: Duration) {
+        self.inner.shared.index().expendable_age = Some(age);
+    }
+
     /// Looks up a queue without changing its limits.
     pub fn find_queue(&self, name: &str) -> Option<Queue> {
         let shared = &self.inner.shared;

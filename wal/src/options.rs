@@ -117,8 +117,6 @@ pub struct Options {
     /// How long a deduplication key is kept; zero disables deduplication. Clients stop retrying
     /// within minutes: the official SDKs after one, the Collector's exporters after five.
     pub request_age: Duration,
-    /// The age at which the records of [expendable](crate::Queue::make_expendable) queues are dropped.
-    pub expendable_age: Option<Duration>,
 }
 
 /// The minimum memtable memory. Below it RocksDB mostly writes small files.
@@ -212,7 +210,6 @@ impl Options {
             behind_bytes: 32 << 20,
             request_keys_max: 1 << 20,
             request_age: Duration::ZERO,
-            expendable_age: None,
         }
     }
 }

@@ -643,6 +643,16 @@ impl LedgerState {
                     .map(|(_, items)| items)
                     .sum()
             },
+        )?;
+        family(
+            "corten_dead_letter_expired_items",
+            "Number of evicted dead-lettered items that were over the cap on partly stored \
+             requests, or over the maximum age",
+            MetricType::Counter,
+            &|stats| {
+                let reasons = ["budget_cap", "budget_age"].into_iter();
+                reasons.filter_map(|reason| stats.dropped.get(reason)).sum()
+            },
         )
     }
 }

@@ -391,7 +391,6 @@ async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wa
         .within(memory.limit())
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
-    storage.expendable_age = Some(options.dead_letter_max_age).filter(|age| !age.is_zero());
     storage.request_age = if options.repeat_window.is_zero() {
         engine::ingest::REQUEST_ID_WINDOW
     } else {
@@ -400,9 +399,12 @@ async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wa
     let mut limits = wal::SharedDiskLimits::default();
     limits.min_free = options.storage_min_free;
     limits.default_budget_bytes = options.storage_default_budget;
-    engine::task::run_blocking(move || wal::Wal::open_with_limits(storage, limits))
-        .await?
-        .map_err(CommandError::from)
+    let open = move || wal::Wal::open_with_limits(storage, limits);
+    let wal = engine::task::run_blocking(open).await??;
+    if !options.dead_letter_max_age.is_zero() {
+        wal.expire_expendable_after(options.dead_letter_max_age);
+    }
+    Ok(wal)
 }
 
 /// The process's signal streams. A signal that arrives between polls is not lost.

@@ -4,6 +4,7 @@ mod acknowledgement;
 mod dead_letters;
 mod forwarding;
 mod modules;
+mod plateau;
 mod positions;
 mod queues;
 mod releases;

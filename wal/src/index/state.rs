@@ -15,7 +15,7 @@ use crate::index::ledger::{Outcome, QueueLedger};
 use crate::index::pool::Pool;
 use crate::index::tail::TailCache;
 use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
-use crate::options::{Options, Policy, QueueLimits};
+use crate::options::{Policy, QueueLimits};
 
 /// Limits the size of the progress, which is written with every commit.
 const SAVED_RANGES_MAX: usize = 256;
@@ -109,9 +109,9 @@ impl QueueState {
     }
 
     /// The age at which its records are dropped in the background.
-    pub(crate) fn expiry_age(&self, options: &Options) -> Option<Duration> {
+    pub(crate) fn expiry_age(&self, expendable_age: Option<Duration>) -> Option<Duration> {
         if self.expendable_in.is_some() {
-            return options.expendable_age;
+            return expendable_age;
         }
         let limits = self.limits();
         limits.age.filter(|_| limits.policy == Policy::DropOldest)

@@ -178,7 +178,7 @@ fn expire_old_records(shared: &SharedState) {
     let index = shared.index();
     let mut jobs = Vec::new();
     for (id, queue) in index.backlogs() {
-        let Some(age) = queue.expiry_age(&shared.options) else {
+        let Some(age) = queue.expiry_age(index.expendable_age) else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);

@@ -77,9 +77,8 @@ async fn only_expendable_records_expire_and_the_rest_is_not_read_again() {
     wal.commit(appends.into()).await.unwrap();
     wal.close();
 
-    let mut options = options(directory.path());
-    options.expendable_age = Some(Duration::from_hours(1));
-    let wal = Wal::open(options).unwrap();
+    let wal = open(directory.path());
+    wal.expire_expendable_after(Duration::from_hours(1));
     let [live, letters] = ["live", "letters"].map(|name| queue(&wal, name));
     letters.make_expendable(Pool::Destination("x".into()));
     wait_until(|| letters.pending_records() < 2).await;

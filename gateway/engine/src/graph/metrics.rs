@@ -97,6 +97,11 @@ impl EngineMetrics {
             .insert(self.graph.clone(), healths);
     }
 
+    /// Removes the series of the components that no longer exist.
+    pub(super) fn retain_components(&self, exists: impl Fn(&str) -> bool) {
+        self.shared.slow.lock().retain(|id, _| exists(id));
+    }
+
     /// Marks the graph as being evaluated until the guard is dropped.
     pub(super) fn evaluating(&self) -> GraphEvaluationGuard {
         self.shared.evaluating.fetch_add(1, Ordering::Relaxed);

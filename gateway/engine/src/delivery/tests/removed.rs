@@ -62,14 +62,17 @@ fn removed_exporter_is_released_after_a_restart() {
         sweep_for(&rig, 65).await;
         assert_eq!(rig.stats("").delivered, 1, "it is still running");
 
+        // The fixture's own context has series with the ID, but without a tenant.
+        let names = [format!("{ID}/"), format!("{ID}\",signal=\"logs\",tenant=")];
+        let retained = |rig: &DeliveryFixture| names.each_ref().map(|name| is_retained(rig, name));
         let rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings());
         sweep_for(&rig, 55).await;
-        assert!(is_retained(&rig, ID));
+        assert_eq!(retained(&rig), [true; 2]);
         sweep_for(&rig, 65).await;
-        assert!(!is_retained(&rig, ID));
+        assert_eq!(retained(&rig), [false; 2]);
 
         let rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings());
-        assert!(!is_retained(&rig, ID));
+        assert_eq!(retained(&rig), [false; 2]);
         rig.end().await;
     });
 }

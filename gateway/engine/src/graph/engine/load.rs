@@ -286,6 +286,8 @@ impl Engine {
             .leaving
             .dismiss(old, services, tasks, self.stop_deadline);
         self.metrics.running(component_health(&state.nodes));
+        self.metrics
+            .retain_components(|id| services.configured().contains(id));
         summary
     }
 }

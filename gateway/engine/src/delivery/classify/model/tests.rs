@@ -174,7 +174,10 @@ fn partial_success_without_a_count_is_not_delivered() {
     let verdict = classify::grpc(Signal::Metrics, Ok(&response.encode()));
     assert_eq!(
         verdict,
-        DeliveryVerdict::partial_success(1, response.message)
+        DeliveryVerdict::Rejected(Rejection {
+            is_lower_bound: true,
+            ..Rejection::partial_success(1, response.message)
+        })
     );
 }
 
