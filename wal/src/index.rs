@@ -85,6 +85,8 @@ pub(crate) struct WalIndex {
     pub(crate) passed_bytes: u64,
     /// Trims written since the WAL was opened. A change means that there may be files to reclaim.
     pub(crate) trims_done: u64,
+    /// The value of `trims_done` when files were last reclaimed.
+    pub(crate) trims_reclaimed: u64,
     /// Corruption that readers found and that has not been reported yet.
     pub(crate) unreported_corruptions: Vec<Corruption>,
     /// Streams without queues, whose files are to be reclaimed.
@@ -252,24 +254,33 @@ impl WalIndex {
 
     /// Bytes that are pending for at least one queue, each counted once.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.untrimmed_streams()
-            .fold(0, |sum, (id, stream)| sum + self.stream_bytes(*id, stream))
+        self.live().bytes
+    }
+
+    /// The data that is pending for at least one queue, counted once.
+    pub(crate) fn live(&self) -> Counts {
+        let streams = self.untrimmed_streams();
+        streams.fold(Counts::default(), |sum, (id, stream)| {
+            sum + self.stream_live(*id, stream)
+        })
     }
 
     /// The bytes of a stream that are pending for at least one queue.
     pub(crate) fn stream_bytes(&self, id: u32, stream: &StreamState) -> u64 {
+        self.stream_live(id, stream).bytes
+    }
+
+    /// The data of a stream that is pending for at least one queue.
+    pub(crate) fn stream_live(&self, id: u32, stream: &StreamState) -> Counts {
         let members = stream
             .members
             .iter()
             .filter_map(|member| self.queues.get(member));
         let slowest = members
             .filter_map(|queue| queue.cursors.get(&id))
-            .map(|cursor| cursor.below.bytes);
-        stream
-            .head
-            .total
-            .bytes
-            .saturating_sub(slowest.min().unwrap_or(0))
+            .map(|cursor| cursor.below)
+            .min_by_key(|below| below.bytes);
+        stream.head.total - slowest.unwrap_or_default()
     }
 
     /// The queue that retains the most space: the slowest member of the largest stream.

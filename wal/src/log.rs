@@ -14,11 +14,13 @@ pub(crate) mod manage;
 pub(crate) mod metrics;
 pub(crate) mod queue;
 pub(crate) mod reader;
+mod reclaim;
 pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
 mod shared_disk_admission;
 pub(crate) mod stats;
+mod store_space;
 pub(crate) mod sync_schedule;
 mod watermark_writer;
 pub(crate) mod writer;
@@ -106,7 +108,11 @@ impl Wal {
     }
 
     /// Like [`Wal::open`], with limits that apply if the file system is shared.
-    pub fn open_with_limits(options: Options, limits: SharedDiskLimits) -> Result<Self, OpenError> {
+    pub fn open_with_limits(
+        mut options: Options,
+        limits: SharedDiskLimits,
+    ) -> Result<Self, OpenError> {
+        options.fit_segments_to_budget();
         let RecoveredWal {
             store,
             appender,

@@ -100,10 +100,15 @@ impl SharedDiskSpace {
         self
     }
 
+    /// Free disk space above the minimum.
+    pub(crate) fn surplus_bytes(self) -> u64 {
+        u64::try_from(self.surplus_bytes).unwrap_or(0)
+    }
+
     /// The bytes that may be added to `live_bytes`.
     pub(crate) fn free_bytes(self, live_bytes: u64) -> u64 {
-        let surplus = u64::try_from(self.surplus_bytes).unwrap_or(0);
-        let disk = surplus.max(GUARANTEED_BYTES.saturating_sub(live_bytes));
+        let guaranteed = GUARANTEED_BYTES.saturating_sub(live_bytes);
+        let disk = self.surplus_bytes().max(guaranteed);
         disk.min(self.budget_bytes.saturating_sub(live_bytes))
     }
 

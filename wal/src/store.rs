@@ -1,5 +1,5 @@
-//! The RocksDB store. Only this file, `identity`, `scan` and `tuning` use RocksDB directly. It holds
-//! checkpointed data; newer data is in the write buffer, which is consulted first.
+//! The RocksDB store. Only this file, `files`, `identity`, `scan` and `tuning` use RocksDB directly.
+//! It holds checkpointed data; newer data is in the write buffer, which is consulted first.
 //!
 //! There are three column families. `default` holds the metadata and `records` the records. They
 //! are flushed together (`atomic_flush`), so a corrupt log file can never leave them inconsistent
@@ -11,6 +11,7 @@ pub(crate) mod buffer;
 pub(crate) mod checkpoint;
 mod counter_backup;
 pub(crate) mod disk;
+pub(crate) mod files;
 pub(crate) mod high_watermark;
 pub(crate) mod identity;
 pub(crate) mod lock;
@@ -19,6 +20,7 @@ pub(crate) mod metadata_backup;
 pub(crate) mod mounts;
 pub(crate) mod read_watermark;
 pub(crate) mod scan;
+mod space_plan;
 pub(crate) mod tuning;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,7 +131,7 @@ impl RocksStore {
         let memory = StoreMemory::new(options);
         let families = describe_families(options, &memory.cache);
         let id = WalId::load(path);
-        let database = tag_files(tuning::database_options(&memory, recovery_mode), id)?;
+        let database = tag_files(tuning::database_options(&memory, recovery_mode)?, id)?;
         let db = DB::open_cf_descriptors(&database, path, families)?;
 
         let outbox = path.with_extension("outbox");
@@ -147,7 +149,7 @@ impl RocksStore {
     pub(crate) fn open_to_read(path: &Path, options: &Options) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
         let families = describe_families(options, &memory.cache);
-        let mut database = tuning::database_options(&memory, RecoveryMode::Tolerant);
+        let mut database = tuning::database_options(&memory, RecoveryMode::Tolerant)?;
         database.create_if_missing(false);
         database.create_missing_column_families(false);
         let db = DB::open_cf_descriptors_read_only(&database, path, families, false)?;
@@ -192,7 +194,7 @@ impl RocksStore {
         let memory = StoreMemory::new(options);
         Ok(DB::repair(
             &tag_files(
-                tuning::database_options(&memory, RecoveryMode::Tolerant),
+                tuning::database_options(&memory, RecoveryMode::Tolerant)?,
                 WalId::load(path),
             )?,
             path,
@@ -268,10 +270,7 @@ impl RocksStore {
             );
         }
 
-        let mut options = WriteOptions::default();
-        options.set_sync(sync);
-        options.set_no_slowdown(true);
-        self.db.write_opt(batch, &options)
+        self.db.write_opt(batch, &write_options(sync))
     }
 
     /// Flushes the memtables and waits for completion.
@@ -364,6 +363,10 @@ impl RocksStore {
 
     /// Ingests the bulk files among `files` again, after a repair has lost track of them.
     pub(crate) fn adopt(&self, files: &[PathBuf]) -> Result<(), StoreError> {
+        // The repair put rewritten bulk files into level 0, whose files cannot be deleted.
+        self.db
+            .compact_range_cf(self.bulk(), None::<&[u8]>, None::<&[u8]>);
+
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         for file in files {
@@ -554,43 +557,6 @@ impl RocksStore {
         Some(Path::new("store").join(file.name.trim_start_matches('/')))
     }
 
-    /// Deletes the files that hold only sequences below `to`.
-    pub(crate) fn drop_files(&self, stream: u32, to: u64) -> Result<(), StoreError> {
-        let first = RecordKey::new(stream, 0).to_bytes();
-        let last = RecordKey::new(stream, to.saturating_sub(1)).to_bytes();
-        for family in self.families() {
-            self.db.delete_file_in_range_cf(family, first, last)?;
-        }
-        Ok(())
-    }
-
-    /// Compacts away the deleted sequences below `to`.
-    pub(crate) fn compact(&self, stream: u32, to: u64) {
-        let first = RecordKey::new(stream, 0).to_bytes();
-        let last = RecordKey::new(stream, to).to_bytes();
-        self.db
-            .compact_range_cf(self.records(), Some(first), Some(last));
-    }
-
-    /// Bytes in data files.
-    pub(crate) fn file_bytes(&self) -> u64 {
-        let bytes = self.families().into_iter().map(|family| {
-            let bytes = self
-                .db
-                .property_int_value_cf(family, "rocksdb.total-sst-files-size");
-            bytes.ok().flatten().unwrap_or(0)
-        });
-        bytes.sum()
-    }
-
-    /// Bytes in the data files of records written in batches.
-    pub(crate) fn batch_file_bytes(&self) -> u64 {
-        let bytes = self
-            .db
-            .property_int_value_cf(self.records(), "rocksdb.total-sst-files-size");
-        bytes.ok().flatten().unwrap_or(0)
-    }
-
     /// Bytes in memtables, including those awaiting a flush.
     pub(crate) fn memtable_bytes(&self) -> u64 {
         self.memory.memtables.get_usage() as u64
@@ -641,6 +607,13 @@ impl Drop for RocksStore {
         // Background flushes and compactions also extend the manifest.
         self.advance_manifest_watermark();
     }
+}
+
+fn write_options(sync: bool) -> WriteOptions {
+    let mut options = WriteOptions::default();
+    options.set_sync(sync);
+    options.set_no_slowdown(true);
+    options
 }
 
 fn describe_families(options: &Options, cache: &Cache) -> [ColumnFamilyDescriptor; 3] {

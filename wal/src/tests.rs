@@ -8,6 +8,7 @@ mod cap;
 pub(crate) mod clock;
 mod corruption;
 mod counters;
+mod directory_size;
 mod fair_share;
 mod faults;
 mod file_faults;

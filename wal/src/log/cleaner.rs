@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::log::cap::check_caps;
+use crate::log::reclaim::reclaim_disk_space;
 use crate::log::shared::SharedState;
 use crate::log::sync_schedule::SyncSchedule;
 use crate::log::writer::WriterJob;
@@ -28,13 +29,6 @@ const WATERMARK_INTERVAL: Duration = Duration::from_secs(9);
 /// The amount of data that counts as one more write, so that a few large groups are a heavy load.
 const BYTES_PER_WRITE: u64 = 4 << 10;
 
-/// The size of RocksDB's files below which reclaiming is not attempted.
-const FILES_BYTES: u64 = 32 << 20;
-
-/// The amount of dead data that is left in files, because compacting it would cost as much as it
-/// frees.
-const SLACK_BYTES: u64 = 64 << 20;
-
 /// The size above which memtables are flushed early.
 const MEMTABLE_BYTES: u64 = 1 << 20;
 
@@ -50,10 +44,11 @@ pub(crate) struct CleanerThread {
 impl CleanerThread {
     pub(crate) fn start(shared: &Arc<SharedState>) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
-        let shared = Arc::downgrade(shared);
+        let state = Arc::downgrade(shared);
         let thread = std::thread::Builder::new()
             .name("wal-keep".to_owned())
-            .spawn(move || run_maintenance(&shared, &stopped))?;
+            .spawn(move || run_maintenance(&state, &stopped))?;
+        shared.cleaner.get_or_init(|| thread.thread().clone());
         Ok(Self {
             stop: Some(stop),
             thread: Some(thread),
@@ -65,6 +60,7 @@ impl Drop for CleanerThread {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
             // The thread returns no result.
             let _ = thread.join();
         }
@@ -75,19 +71,29 @@ fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
     let mut watermarks = SyncSchedule::new(WATERMARK_INTERVAL, Instant::now());
     let mut backup = MetadataBackup::new();
     let mut flusher = MemtableFlusher::default();
-    while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
-        let Some(shared) = shared.upgrade() else {
+    let mut next_round = Instant::now() + INTERVAL;
+    loop {
+        std::thread::park_timeout(next_round.saturating_duration_since(Instant::now()));
+        let is_running = stopped.try_recv() == Err(mpsc::TryRecvError::Empty);
+        let Some(shared) = shared.upgrade().filter(|_| is_running) else {
             return;
         };
 
+        match reclaim_disk_space(&shared) {
+            Ok(true) => shared.wake_cleaner(),
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%error, "failed to reclaim WAL disk space"),
+        }
+        if Instant::now() < next_round {
+            continue;
+        }
+
+        next_round = Instant::now() + INTERVAL;
         sync_watermarks(&shared, &mut watermarks);
         shared.index().prune_backlogged();
         expire_old_records(&shared);
         check_caps(&shared);
         back_up_metadata(&shared, &mut backup);
-        if let Err(error) = reclaim_disk_space(&shared) {
-            tracing::debug!(%error, "failed to reclaim WAL disk space");
-        }
         if let Err(error) = flusher.flush_if_needed(&shared) {
             tracing::debug!(%error, "failed to flush the WAL's memtables");
         }
@@ -199,46 +205,4 @@ fn expire_old_records(shared: &SharedState) {
         // The inbox is closed only when the WAL is.
         let _ = shared.inbox.send(job);
     }
-}
-
-/// Deletes files that hold only acknowledged records, and compacts those that hold mostly such
-/// records.
-fn reclaim_disk_space(shared: &SharedState) -> Result<(), Error> {
-    let store = shared.store()?;
-    let file_bytes = store.file_bytes();
-    if file_bytes < FILES_BYTES {
-        return Ok(());
-    }
-
-    let mut index = shared.index();
-    let trims_done = index.trims_done;
-    let discarded = std::mem::take(&mut index.discarded);
-    if discarded.is_empty() && shared.reclaimed.swap(trims_done, Ordering::AcqRel) == trims_done {
-        return Ok(());
-    }
-
-    let mut trimmed_ranges: Vec<(u32, u64)> =
-        discarded.into_iter().map(|id| (id, u64::MAX)).collect();
-    for (id, stream) in &mut index.streams {
-        if stream.trimmed > std::mem::replace(&mut stream.reclaimed, stream.trimmed) {
-            trimmed_ranges.push((*id, stream.trimmed));
-        }
-    }
-    let live_bytes = index.live_bytes();
-    drop(index);
-
-    let store_error = |error: crate::store::StoreError| Error::Store(error.message);
-    // Whole files can be deleted even if this fails.
-    let trimmed = store.trim();
-    for (stream, to) in &trimmed_ranges {
-        store.drop_files(*stream, *to).map_err(store_error)?;
-    }
-    trimmed.map_err(store_error)?;
-
-    if store.batch_file_bytes() > live_bytes + live_bytes / 2 + SLACK_BYTES {
-        for (stream, to) in trimmed_ranges {
-            store.compact(stream, to);
-        }
-    }
-    Ok(())
 }

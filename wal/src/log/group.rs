@@ -20,6 +20,7 @@ use crate::log::counter::PersistentCounter;
 use crate::log::fair_share::UsageByPool;
 use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
+use crate::log::store_space::MaintenanceReserve;
 use crate::options::{Options, Policy, QueueLimits};
 use crate::shared_disk::SharedDiskSpace;
 
@@ -87,6 +88,8 @@ pub(crate) struct CommitGroup {
     disk_bytes: u64,
     /// The space within the limits for a shared file system, before this group is written.
     pub(crate) shared_disk: Option<SharedDiskSpace>,
+    /// See [`MaintenanceReserve::backlog_bytes_max`].
+    backlog_bytes_max: Option<u64>,
     pub(crate) usage: Option<UsageByPool>,
 }
 
@@ -127,6 +130,18 @@ impl CommitGroup {
             shared_disk,
             ..Self::default()
         }
+    }
+
+    /// Leaves space for the store's maintenance.
+    pub(super) fn set_aside(&mut self, reserve: MaintenanceReserve) {
+        self.disk_bytes = self.disk_bytes.saturating_sub(reserve.disk_bytes);
+        if let Some(space) = &mut self.shared_disk {
+            *space = space.after_writing(reserve.disk_bytes + reserve.step_bytes);
+        }
+        if let Some(budget) = &mut self.budget_bytes {
+            *budget = budget.saturating_sub(reserve.budget_bytes);
+        }
+        self.backlog_bytes_max = reserve.backlog_bytes_max;
     }
 
     /// Measures the WAL again after records were dropped.
@@ -227,7 +242,12 @@ impl WalIndex {
         let free = group.free_bytes();
         for &Queue { id, admission, .. } in submission.queues() {
             let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
-            if !is_exempt && !self.fits_share(id, bytes, admission.is_transfer(), free, group) {
+            let is_transfer = admission.is_transfer();
+            // Before any eviction, which would only add to the garbage.
+            if !is_exempt && !is_transfer && self.waits_for_maintenance(id, group) {
+                return Err(CommitRefusal::Final(CommitError::LogFull));
+            }
+            if !is_exempt && !self.fits_share(id, bytes, is_transfer, free, group) {
                 return Err(CommitRefusal::Share { id });
             }
         }
@@ -243,6 +263,18 @@ impl WalIndex {
         match (group.live_bytes + bytes).saturating_sub(budget) {
             0 => Ok(()),
             excess => Err(CommitRefusal::Log { over: excess }),
+        }
+    }
+
+    /// Whether maintenance is behind, and the queue would add to a large backlog in its pool.
+    fn waits_for_maintenance(&self, id: u32, group: &mut CommitGroup) -> bool {
+        let (Some(limit), Some(queue)) = (group.backlog_bytes_max, self.queue(id)) else {
+            return false;
+        };
+        match (&queue.pool, &queue.expendable_in) {
+            (Some(pool), _) => self.usage(group).get(pool).pending.bytes > limit,
+            (None, Some(pool)) => self.expendable_bytes(Some(pool)) > limit,
+            (None, None) => false,
         }
     }
 

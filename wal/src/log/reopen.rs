@@ -68,7 +68,7 @@ impl WalWriter {
     /// Checks that new data can be written.
     pub(crate) fn ensure_writable(&mut self) -> Result<(), CommitError> {
         self.ensure_open()?;
-        if self.space.is_full() {
+        if self.is_disk_full() {
             // Reclaim as much space as possible now.
             self.trimmer.force_next_trim();
             self.shared
@@ -112,6 +112,7 @@ impl WalWriter {
         };
 
         reopen_state.next_attempt = Instant::now() + REOPEN_BACKOFF;
+        self.space.refresh();
         if self.space.is_full() || self.space.free() < REOPEN_BYTES {
             // Opening needs space too. Until then, keep the old store readable.
             reopen_state.reason = CommitError::DiskFull.to_string();

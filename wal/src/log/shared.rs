@@ -2,7 +2,8 @@
 
 use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread::Thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -47,8 +48,11 @@ pub(crate) struct SharedState {
     pub(crate) in_progress: AtomicUsize,
     /// See [`crate::enable_lockstep`].
     pub(crate) is_lockstep: bool,
-    /// The number of completed trims when files were last reclaimed.
-    pub(crate) reclaimed: AtomicU64,
+    /// By how much the store could grow on the disk, when the writer last measured it.
+    pub(crate) disk_headroom: AtomicU64,
+    /// Bytes in the store's files that are not pending, but that no rewrite frees.
+    pub(crate) unexplained_bytes: AtomicU64,
+    pub(crate) cleaner: OnceLock<Thread>,
     /// Whether the writer has been notified of unwritten progress.
     progress_scheduled: AtomicBool,
     /// Whether the writer has been notified of changed counters.
@@ -85,7 +89,9 @@ impl SharedState {
             waiting: Arc::default(),
             in_progress: AtomicUsize::new(0),
             is_lockstep: crate::lockstep::is_enabled(),
-            reclaimed: AtomicU64::new(0),
+            disk_headroom: AtomicU64::new(u64::MAX),
+            unexplained_bytes: AtomicU64::new(0),
+            cleaner: OnceLock::new(),
             progress_scheduled: AtomicBool::new(false),
             counters_scheduled: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -161,6 +167,13 @@ impl SharedState {
     pub(crate) fn clear_scheduled_writes(&self) {
         self.progress_scheduled.store(false, Ordering::Release);
         self.counters_scheduled.store(false, Ordering::Release);
+    }
+
+    /// Makes the housekeeping thread reclaim disk space before its next round.
+    pub(crate) fn wake_cleaner(&self) {
+        if let Some(cleaner) = self.cleaner.get() {
+            cleaner.unpark();
+        }
     }
 
     pub(crate) fn wait_in_lockstep(&self) {

@@ -28,6 +28,7 @@ use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
 use crate::log::shared_disk_admission::EvictionSurplus;
 use crate::log::stats::QueueStats;
+use crate::log::store_space::StoreSpace;
 use crate::options::{COUNTS_DELAY, FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::park_hook::{PARK_INTERVAL, run_park_hook};
 use crate::store::StoreError;
@@ -102,6 +103,7 @@ pub(crate) struct WalWriter {
     pub(crate) appender: SegmentAppender,
     pub(crate) deduplicator: Deduplicator,
     pub(crate) space: DiskSpace,
+    pub(super) store_space: StoreSpace,
     is_closing: bool,
     pub(crate) high_watermark: HighWatermark,
     pub(crate) trimmer: Trimmer,
@@ -117,7 +119,9 @@ impl WalWriter {
         deduplicator: Deduplicator,
     ) -> Self {
         let space = DiskSpace::new(&shared.options);
-        let trimmer = Trimmer::new(shared.options.memtable_bytes);
+        let mut trimmer = Trimmer::new(shared.options.memtable_bytes);
+        // Trim points are not stored, and files are reclaimed only up to them.
+        trimmer.force_next_trim();
         Self {
             shared,
             inbox,
@@ -131,6 +135,7 @@ impl WalWriter {
             appender,
             deduplicator,
             space,
+            store_space: StoreSpace::default(),
             is_closing: false,
             high_watermark,
             trimmer,
@@ -226,7 +231,7 @@ impl WalWriter {
             return;
         }
 
-        let delay = if self.space.is_full() {
+        let delay = if self.is_disk_full() {
             FULL_DELAY
         } else {
             delay
@@ -299,6 +304,7 @@ impl WalWriter {
             shared_disk,
             self.live_bytes_max,
         );
+        group.set_aside(self.store_space.reserve);
 
         let next_sequence = self.shared.index().next_ids.sequence;
         let now_ms = self.shared.clock.observe(next_sequence);
@@ -396,6 +402,7 @@ impl WalWriter {
         WalMetrics::add(&metrics.bytes, group.bytes);
 
         self.space.wrote(group.bytes);
+        self.store_space.written_bytes += group.bytes;
 
         // Callers that change a counter after each commit would otherwise wake the writer each time.
         if expects_counters {

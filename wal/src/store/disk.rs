@@ -3,15 +3,8 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::options::{MEMTABLE_BYTES_MIN, Options};
-
-/// How long a free-space reading is cached. Another process writing 1 GB/s uses a third of the
-/// default reserve in that time; the WAL's own writes are subtracted immediately.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// On a small file system, the reserve is the size divided by this.
 const RESERVE_PART: u64 = 4;
@@ -55,7 +48,6 @@ pub(crate) struct DiskUsage {
 pub(crate) struct DiskSpace {
     path: PathBuf,
     reserve: u64,
-    refreshed_at: Option<Instant>,
     size: Option<u64>,
     free: u64,
 }
@@ -67,7 +59,6 @@ impl DiskSpace {
         Self {
             path,
             reserve,
-            refreshed_at: None,
             size: None,
             free: 0,
         }
@@ -75,17 +66,23 @@ impl DiskSpace {
 
     /// Whether less than the reserve is free. If free space is unknown, the write itself reports a
     /// full disk.
-    pub(crate) fn is_full(&mut self) -> bool {
-        if self
-            .refreshed_at
-            .is_none_or(|refreshed_at| refreshed_at.elapsed() >= REFRESH_INTERVAL)
-        {
-            self.refreshed_at = Some(Instant::now());
-            let usage = read_usage(&self.path);
-            self.size = usage.map(|usage| usage.size);
-            self.free = usage.map_or(u64::MAX, |usage| usage.free);
-        }
+    pub(crate) fn is_full(&self) -> bool {
         self.free < self.reserve
+    }
+
+    pub(crate) fn refresh(&mut self) {
+        let usage = read_usage(&self.path);
+        self.size = usage.map(|usage| usage.size);
+        self.free = usage.map_or(u64::MAX, |usage| usage.free);
+    }
+
+    /// Counts a running compaction's output as free until the next check, unless the disk is fuller
+    /// than a compaction may make it.
+    pub(crate) fn count_as_free(&mut self, bytes: u64, options: &Options) {
+        let compaction_reserve = options.compaction_reserve_bytes();
+        if self.free >= self.reserve.saturating_sub(compaction_reserve) {
+            self.free = self.free.saturating_add(bytes);
+        }
     }
 
     /// Bytes that were free at the last check.

@@ -15,6 +15,9 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// but lagging readers must search each of them.
 const LEVEL0_FILES: i32 = 8;
 
+/// The size at which the manifest is rewritten, unless its list of files needs more.
+const MANIFEST_BYTES: usize = 2 << 20;
+
 /// An unreachable stall threshold. The WAL has its own budgets, and a stall would affect every
 /// destination.
 const NEVER: i32 = 1 << 30;
@@ -52,7 +55,7 @@ impl StoreMemory {
 pub(crate) fn database_options(
     memory: &StoreMemory,
     recovery_mode: RecoveryMode,
-) -> rocksdb::Options {
+) -> Result<rocksdb::Options, rocksdb::Error> {
     let mut database = rocksdb::Options::default();
     database.create_if_missing(true);
     database.create_missing_column_families(true);
@@ -83,7 +86,10 @@ pub(crate) fn database_options(
     database.set_log_level(LogLevel::Warn);
     database.set_max_log_file_size(1 << 20);
     database.set_keep_log_file_num(2);
-    database
+
+    // By default the manifest grows to 1 GiB, and each new file takes its full size at once.
+    database.set_max_manifest_file_size(MANIFEST_BYTES);
+    database.get_options_from_string("allow_fallocate=false")
 }
 
 /// Options for the records column family.
@@ -98,8 +104,9 @@ pub(crate) fn record_options(options: &Options, cache: &Cache) -> rocksdb::Optio
     records.set_level_zero_stop_writes_trigger(NEVER);
     records.set_soft_pending_compaction_bytes_limit(NEVER_BYTES);
     records.set_hard_pending_compaction_bytes_limit(NEVER_BYTES);
-    records.set_max_bytes_for_level_base(512 << 20);
-    records.set_target_file_size_base(64 << 20);
+    records.set_max_bytes_for_level_base(options.base_level_bytes());
+    records.set_target_file_size_base(options.shared_file_bytes());
+    records.set_max_compaction_bytes(options.compaction_bytes());
 
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
@@ -120,8 +127,8 @@ pub(crate) fn metadata_options(options: &Options, cache: &Cache) -> rocksdb::Opt
     family
 }
 
-/// Options for the bulk column family. Its files are sorted and never overlap, so they need no
-/// compaction.
+/// Options for the bulk column family. Its files are sorted and never overlap, so RocksDB need
+/// not compact them.
 pub(crate) fn bulk_options() -> rocksdb::Options {
     let mut bulk = rocksdb::Options::default();
     bulk.set_disable_auto_compactions(true);
