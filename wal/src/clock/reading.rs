@@ -1,8 +1,9 @@
 //! Reads the wall clock together with a clock that cannot be set.
 
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
-use rustix::time::{ClockId, clock_gettime};
+use nix::sys::time::TimeValLike;
+use nix::time::{ClockId, clock_gettime};
 
 use crate::format::record::to_millis;
 
@@ -37,15 +38,9 @@ impl ClockReading {
 }
 
 /// Both clocks must come from libc, so that a library that fakes the time moves them together.
-/// rustix bypasses libc, and `Instant` exposes its value only in its debug output.
+/// rustix bypasses libc. Unlike `Instant`, this clock includes suspension.
 fn uptime_ms() -> i64 {
-    let instant = format!("{:?}", Instant::now());
-    let mut numbers = instant
-        .split(|character: char| !character.is_ascii_digit())
-        .filter_map(|number| number.parse::<i64>().ok());
-    let (seconds, nanoseconds) = numbers.next().zip(numbers.next()).unwrap_or_else(|| {
-        let uptime = clock_gettime(ClockId::Monotonic);
-        (uptime.tv_sec, uptime.tv_nsec)
-    });
-    seconds * 1000 + nanoseconds / 1_000_000
+    clock_gettime(ClockId::CLOCK_BOOTTIME)
+        .expect("Linux has had CLOCK_BOOTTIME since 2.6.39")
+        .num_milliseconds()
 }
