@@ -92,18 +92,25 @@ pub(crate) fn database_options(
     database.get_options_from_string("allow_fallocate=false")
 }
 
+/// The column families share one compaction thread. During a long compaction of records, each flush
+/// also adds a file to the metadata's level 0.
+fn options_without_stalls() -> rocksdb::Options {
+    let mut family = rocksdb::Options::default();
+    family.set_level_zero_slowdown_writes_trigger(NEVER);
+    family.set_level_zero_stop_writes_trigger(NEVER);
+    family.set_soft_pending_compaction_bytes_limit(NEVER_BYTES);
+    family.set_hard_pending_compaction_bytes_limit(NEVER_BYTES);
+    family
+}
+
 /// Options for the records column family.
 pub(crate) fn record_options(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut records = rocksdb::Options::default();
+    let mut records = options_without_stalls();
     records.set_write_buffer_size(options.rocksdb_bytes() / 2);
     records.set_max_write_buffer_number(3);
     records.set_arena_block_size(256 << 10);
 
     records.set_level_zero_file_num_compaction_trigger(LEVEL0_FILES);
-    records.set_level_zero_slowdown_writes_trigger(NEVER);
-    records.set_level_zero_stop_writes_trigger(NEVER);
-    records.set_soft_pending_compaction_bytes_limit(NEVER_BYTES);
-    records.set_hard_pending_compaction_bytes_limit(NEVER_BYTES);
     records.set_max_bytes_for_level_base(options.base_level_bytes());
     records.set_target_file_size_base(options.shared_file_bytes());
     records.set_max_compaction_bytes(options.compaction_bytes());
@@ -117,7 +124,7 @@ pub(crate) fn record_options(options: &Options, cache: &Cache) -> rocksdb::Optio
 
 /// Options for the metadata column family.
 pub(crate) fn metadata_options(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut family = rocksdb::Options::default();
+    let mut family = options_without_stalls();
     family.set_write_buffer_size((options.rocksdb_bytes() / 8).max(1 << 20));
     family.set_arena_block_size(64 << 10);
 
