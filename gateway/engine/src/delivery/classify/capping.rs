@@ -14,14 +14,20 @@ use crate::{batch::Signal, delivery::Rejection};
 /// A backend has rejected few items if they are less than one in this many.
 const FEW_PART: u64 = 10;
 
-/// The words with which backends without a model report an age, an order or a cardinality limit.
-/// Hyphens and underscores count as spaces.
-const RESCUABLE_WORDS: [&str; 17] = [
+/// The words with which backends without a model report an age, an order, a cardinality limit or a
+/// rollback. Hyphens and underscores count as spaces.
+const RESCUABLE_WORDS: [&str; 27] = [
     "too old",
     "too far behind",
     "too far in past",
     "in the past",
     "older than",
+    "too late",
+    "expired",
+    "time window",
+    "ingestion window",
+    "written in order",
+    "unordered",
     "out of order",
     "out of bounds",
     "retention",
@@ -34,6 +40,10 @@ const RESCUABLE_WORDS: [&str; 17] = [
     "active stream",
     "too many series",
     "too many streams",
+    "number of series",
+    "number of streams",
+    "number of time series",
+    "rolled back",
 ];
 
 /// What an error implies about a replay.
@@ -89,9 +99,9 @@ pub(in crate::delivery) fn is_capped(signal: Signal, rejection: &Rejection, item
     }
 
     let message = normalize(&rejection.full_message);
-    let errors = find_all_errors(signal, &message).into_iter();
-    let classes: Vec<_> = errors.map(ErrorClass::of_error).collect();
-    if classes.contains(&ErrorClass::Rescuable) || classes.is_empty() && seems_rescuable(&message) {
+    let classes = classify_errors(signal, &message);
+    let mut parts = message.split(['\n', ';']);
+    if classes.contains(&ErrorClass::Rescuable) || parts.any(|part| is_rescuable(signal, part)) {
         return false;
     }
 
@@ -102,9 +112,20 @@ pub(in crate::delivery) fn is_capped(signal: Signal, rejection: &Rejection, item
     is_invalid || rejected.is_some_and(|rejected| rejected.saturating_mul(FEW_PART) < items)
 }
 
-fn seems_rescuable(message: &str) -> bool {
-    let message = message.replace(['-', '_'], " ");
-    RESCUABLE_WORDS.iter().any(|words| message.contains(words))
+fn classify_errors(signal: Signal, message: &str) -> Vec<ErrorClass> {
+    let errors = find_all_errors(signal, message).into_iter();
+    errors.map(ErrorClass::of_error).collect()
+}
+
+/// Judges one error of a list, so that a known error does not hide an unknown one. The words are not
+/// searched in a known error, where they can only be part of a name.
+fn is_rescuable(signal: Signal, error: &str) -> bool {
+    let classes = classify_errors(signal, error);
+    if !classes.is_empty() {
+        return classes.contains(&ErrorClass::Rescuable);
+    }
+    let error = error.replace(['-', '_'], " ");
+    RESCUABLE_WORDS.iter().any(|words| error.contains(words))
 }
 
 #[cfg(test)]
@@ -213,6 +234,21 @@ mod tests {
                 expected,
                 "{rejected} {error}"
             );
+        }
+    }
+
+    #[test]
+    fn known_error_does_not_hide_a_rescuable_one() {
+        for (error, expected) in [
+            (format!("{WIDE}; 3 data points are too old"), false),
+            (format!("{WIDE}\nout of order sample"), false),
+            (format!("maximum number of series reached; {WIDE}"), false),
+            (format!("{FUTURE}; points must be written in order"), false),
+            (format!("series 'retention_seconds' has {WIDE}\n"), true),
+            (format!("{WIDE}; {WIDE}"), true),
+        ] {
+            let verdict = DeliveryVerdict::partial_success(4, error.as_str());
+            assert_eq!(caps(Signal::Metrics, &verdict), expected, "{error}");
         }
     }
 
