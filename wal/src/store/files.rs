@@ -56,8 +56,13 @@ impl RocksStore {
         sum_levels(&table.ok().flatten().unwrap_or_default(), base_level)
     }
 
-    /// Deletes the files that hold only sequences below `to`.
+    /// Deletes the files that hold only sequences below `to`, which is `u64::MAX` for a removed stream.
     pub(crate) fn drop_files(&self, stream: u32, to: u64) -> Result<(), StoreError> {
+        // A running checkpoint may still add a file, and no later trim would delete it.
+        if to == u64::MAX {
+            drop(self.lock_checkpoints());
+        }
+
         let first = RecordKey::new(stream, 0).to_bytes();
         let last = RecordKey::new(stream, to.saturating_sub(1)).to_bytes();
         for family in self.families() {
@@ -122,25 +127,46 @@ fn sum_levels(table: &str, last: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::format::frame::AtomicWriteBatch;
-    use crate::format::record::{Record, UnsequencedRecord};
+    use crate::format::record::{Record, StoredRecord, UnsequencedRecord};
     use crate::index::counts::Counts;
     use crate::options::Options;
     use crate::store::RecoveryMode;
 
-    #[test]
-    fn upper_levels_are_read_from_rocksdb() {
-        let folder = tempfile::tempdir().unwrap();
+    fn open_store(folder: &tempfile::TempDir) -> RocksStore {
         let options = Options::new(folder.path());
-        let path = folder.path().join("store");
-        let store = RocksStore::open(&path, &options, RecoveryMode::Strict).unwrap();
+        RocksStore::open(&folder.path().join("store"), &options, RecoveryMode::Strict).unwrap()
+    }
+
+    fn large_record() -> StoredRecord {
         let record = UnsequencedRecord::new(&Record {
             payload: vec![0; 3 << 20].into(),
             attributes: bytes::Bytes::new(),
             items: 1,
             accepted_at: std::time::SystemTime::now(),
         });
+        record.seal(RecordKey::new(1, 1), 0, Counts::default())
+    }
+
+    #[test]
+    fn file_of_a_running_checkpoint_is_dropped_with_its_stream() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open_store(&folder);
+        std::thread::scope(|scope| {
+            let checkpoint = store.lock_checkpoints();
+            scope.spawn(|| store.drop_files(1, u64::MAX).unwrap());
+            store.ingest(&[large_record()]).unwrap();
+            assert!(store.file_bytes(FileKind::Bulk) > 0);
+            drop(checkpoint);
+        });
+        assert_eq!(store.file_bytes(FileKind::Bulk), 0);
+    }
+
+    #[test]
+    fn upper_levels_are_read_from_rocksdb() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open_store(&folder);
         let changes = AtomicWriteBatch {
-            records: vec![record.seal(RecordKey::new(1, 1), 0, Counts::default())],
+            records: vec![large_record()],
             ..AtomicWriteBatch::default()
         };
         store.write(&changes, false).unwrap();
