@@ -82,6 +82,13 @@ impl AgeClock {
         Duration::from_millis(self.now_ms().saturating_sub(self.steady_ms(time)))
     }
 
+    /// The most time that may have passed since a stored time, according to either clock.
+    pub(crate) fn age_max(&self, time: RecordTime) -> Duration {
+        let wall_ms = read_clocks(&self.directory).wall_ms.cast_unsigned();
+        let wall_age = Duration::from_millis(wall_ms.saturating_sub(time.wall_ms));
+        self.age(time).max(wall_age)
+    }
+
     /// A stored time plus the steps that the wall clock has made since.
     pub(crate) fn corrected_ms(&self, time: RecordTime) -> u64 {
         self.history.lock().corrected_ms(time)

@@ -32,7 +32,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -273,6 +273,13 @@ impl Wal {
     /// `budget_age`, until the WAL is closed.
     pub fn expire_expendable_after(&self, age: Duration) {
         self.inner.shared.index().expendable_age = Some(age);
+    }
+
+    /// The [age](Queue::age) that a record with this acceptance time has after it moves to another
+    /// queue. A record from an earlier release then ages by the wall clock.
+    pub fn age_after_move(&self, accepted_at: SystemTime) -> Duration {
+        let time = Position(u64::MAX).with_time(accepted_at);
+        self.inner.shared.clock.age(time)
     }
 
     /// Looks up a queue without changing its limits.

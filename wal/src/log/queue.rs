@@ -28,7 +28,7 @@ pub struct Position(pub(crate) u64);
 type PositionedRecord = (Position, Record);
 
 impl Position {
-    fn with_time(self, time: SystemTime) -> RecordTime {
+    pub(super) fn with_time(self, time: SystemTime) -> RecordTime {
         RecordTime {
             sequence: self.0,
             wall_ms: to_millis(time),
@@ -428,11 +428,12 @@ impl Queue {
             .map(from_millis)
     }
 
-    /// The [age](Queue::age) of the oldest pending record, or a close upper bound.
-    pub fn oldest_age(&self) -> Option<Duration> {
+    /// The most that the oldest pending record may have aged. Unlike [`Queue::age`], it includes
+    /// time that is uncertain, so use it where assuming a young record would lose data.
+    pub fn oldest_age_max(&self) -> Option<Duration> {
         let index = self.shared.index();
         let oldest = index.oldest(index.queues.get(&self.id)?)?;
-        Some(self.shared.clock.age(oldest))
+        Some(self.shared.clock.age_max(oldest))
     }
 
     /// The time that is known to have passed since `time`, which was read from the wall clock for

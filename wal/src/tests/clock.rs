@@ -73,6 +73,10 @@ async fn commit_at(wal: &Wal, queue: &Queue, time: SystemTime) -> Result<(), Com
     wal.commit(vec![append]).await
 }
 
+fn hours(duration: Duration) -> u64 {
+    (duration.as_secs() + 1800) / 3600
+}
+
 /// The ages of the pending records, rounded to hours.
 async fn ages(queue: &Queue) -> Vec<u64> {
     let mut reader = queue.reader().unwrap();
@@ -80,7 +84,7 @@ async fn ages(queue: &Queue) -> Vec<u64> {
     for _ in 0..queue.pending_records() {
         let entry = next(&mut reader).await;
         let age = queue.age(entry.position, entry.record.accepted_at);
-        ages.push((age.as_secs() + 1800) / 3600);
+        ages.push(hours(age));
     }
     ages
 }
@@ -139,7 +143,6 @@ async fn downtime_counts_and_steps_do_not() {
         let (wal, queue) = host.open(Policy::Refuse);
         commit_at(&wal, &queue, host.now()).await.unwrap();
         assert_eq!(ages(&queue).await, [6, 5, 0]);
-        assert_eq!(queue.oldest_age().unwrap().as_secs() / 3600, 6);
     }
 }
 
@@ -157,6 +160,10 @@ async fn a_reboot_keeps_the_known_age_and_adds_nothing() {
     commit_at(&wal, &queue, host.now()).await.unwrap();
     host.pass(HOUR);
     assert_eq!(ages(&queue).await, [4, 1]);
+    // The host may have been off for those 30 days.
+    assert_eq!(hours(queue.oldest_age_max().unwrap()), 30 * 24 + 4);
+    host.set_clock_by(-90 * DAY);
+    assert_eq!(hours(queue.oldest_age_max().unwrap()), 4);
 }
 
 #[tokio::test]
@@ -177,6 +184,24 @@ async fn without_a_history_ages_count_from_the_start() {
 }
 
 #[tokio::test]
+async fn age_after_a_move_is_predicted_for_records_of_an_earlier_release() {
+    let host = Host::new();
+    let (wal, source) = host.open(Policy::Refuse);
+    let accepted_at = host.now();
+    commit_at(&wal, &source, accepted_at).await.unwrap();
+    wal.close();
+    fs::remove_file(host.0.path().join("clock")).unwrap();
+    host.pass(3 * DAY);
+
+    let (wal, source) = host.open(Policy::Refuse);
+    assert_eq!(ages(&source).await, [0]);
+    assert_eq!(hours(wal.age_after_move(accepted_at)), 72);
+    let target = queue(&wal, "b");
+    commit_at(&wal, &target, accepted_at).await.unwrap();
+    assert_eq!(ages(&target).await, [72]);
+}
+
+#[tokio::test]
 async fn moved_records_keep_their_age() {
     let host = Host::new();
     let wal = open(host.0.path());
@@ -193,7 +218,7 @@ async fn moved_records_keep_their_age() {
     let entry = next(&mut queue.reader().unwrap()).await;
     let corrected = queue.corrected_time(entry.position, before_step);
     let correction = corrected.duration_since(before_step).unwrap();
-    assert_eq!((correction.as_secs() + 1800) / 3600, 72);
+    assert_eq!(hours(correction), 72);
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ impl LeftoverCopies {
                 continue;
             };
             // Kafka may delete an old message before another node has read it.
-            if queue.pending_records() == 0 || queue.oldest_age() > Some(layout.retention / 2) {
+            if queue.pending_records() == 0 || queue.oldest_age_max() > Some(layout.retention / 2) {
                 continue;
             }
 

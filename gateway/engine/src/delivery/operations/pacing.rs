@@ -99,10 +99,9 @@ impl QueueAdmin {
 
     /// Whether `destination` would drop records for their age that their source keeps.
     pub(super) fn would_expire(&self, source: &QueueContents, destination: &str) -> bool {
-        let queue = self.services.wal().find_queue(&source.stats.name);
-        let age = queue
-            .and_then(|queue| queue.oldest_age())
-            .unwrap_or_default();
+        let age = source.stats.oldest.map_or(Duration::ZERO, |oldest| {
+            self.services.wal().age_after_move(oldest)
+        });
         let expires_at = |destination: &str| {
             let limits = self
                 .services
