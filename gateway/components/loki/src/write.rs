@@ -130,9 +130,14 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         };
+        let hosts: Vec<_> = self
+            .endpoints
+            .iter()
+            .map(|end| end.metrics.host())
+            .collect();
         tokio::select! {
             result = try_join_all(runs) => drop(result?),
-            () = first.metrics.remove_released_series() => {}
+            () = first.metrics.remove_released_series(&hosts) => {}
         }
         Ok(())
     }

@@ -128,14 +128,14 @@ async fn dead_letters_of_a_bad_series_stay_level_and_others_stay_until_their_max
     gateway.end().await.unwrap();
 }
 
-/// An exporter and a `foreach` item with this name, and a load balancer with this backend.
+/// An exporter and a `foreach` item with this name, and other exporters with this backend.
 fn churning_configuration(name: &str, receiver: &str, backend: &str) -> String {
     format!(
         r#"tenancy {{ idle_timeout = "10s" }}
         otelcol.receiver.otlp "in" {{
             http {{ endpoint = "{receiver}" }}
             output {{
-                logs = [otelcol.exporter.otlphttp.{name}.input, otelcol.exporter.loadbalancing.out.input]
+                logs = [otelcol.exporter.otlphttp.{name}.input, otelcol.exporter.loadbalancing.out.input, otelcol.exporter.loki.out.input]
             }}
         }}
         otelcol.exporter.otlphttp "{name}" {{
@@ -158,6 +158,15 @@ fn churning_configuration(name: &str, receiver: &str, backend: &str) -> String {
                 url = "http://{backend}/write"
                 queue_config {{ batch_send_deadline = "50ms" }}
             }}
+        }}
+        pyroscope.write "out" {{
+            endpoint {{ url = "http://{backend}" }}
+        }}
+        otelcol.exporter.loki "out" {{
+            forward_to = [loki.write.out.receiver]
+        }}
+        loki.write "out" {{
+            endpoint {{ url = "http://{backend}/write" }}
         }}
         foreach "pods" {{
             collection = ["{name}"]
@@ -183,6 +192,7 @@ async fn use_components(gateway: &Gateway, name: &str, receiver: &str, backend: 
         format!(
             "otlphttp.{name}\",signal=\"logs\",tenant=\"\",outcome=\"delivered\",reason=\"\"}} 1"
         ),
+        format!("host=\"{backend}\""),
         format!("corten_ledger_items_total{{component=\"foreach.pods/foreach_{name}_1/"),
         format!(
             "corten_queue_concurrency_limit{{component=\"otelcol.exporter.loadbalancing.out#{backend}"

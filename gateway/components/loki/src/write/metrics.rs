@@ -208,15 +208,17 @@ impl WriteMetrics {
         self.dropped_bytes.get_or_create(&labels).inc_by(bytes);
     }
 
-    /// Removes the series of all endpoints whenever tenants lose their label. Never returns.
-    pub(super) async fn remove_released_series(&self) {
+    /// Removes the series of other hosts than these, and those of all endpoints whenever tenants lose
+    /// their label. Never returns.
+    pub(super) async fn remove_released_series(&self, hosts: &[&str]) {
+        let is_released = |labels: &EndpointLabels| {
+            !hosts.contains(&labels.host.as_str()) || self.ledger.is_label_released(&labels.tenant)
+        };
         let mut changes = self.ledger.watch_labels();
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let mut series = self.series.0.lock();
-            for (labels, statuses) in
-                series.extract_if(|labels, _| self.ledger.is_label_released(&labels.tenant))
-            {
+            for (labels, statuses) in series.extract_if(|labels, _| is_released(labels)) {
                 self.remove_series(&labels, statuses);
             }
         }

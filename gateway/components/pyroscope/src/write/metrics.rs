@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::graph::ComponentContext;
+use engine::{graph::ComponentContext, telemetry::MetricsRegistry};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -11,6 +11,8 @@ use prometheus_client::{
 /// Metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
+    /// The series are removed with the endpoint, which its component can outlive.
+    _registry: MetricsRegistry,
     labels: EndpointLabels,
     pub(super) sent: ProfileTotals,
     pub(super) dropped: ProfileTotals,
@@ -47,7 +49,7 @@ fn latency_histogram() -> Histogram {
 impl WriteMetrics {
     /// Registers the metrics of an endpoint.
     pub(super) fn new(ctx: &ComponentContext, endpoint: &str) -> Self {
-        let metrics = ctx.services().metrics();
+        let metrics = ctx.services().metrics().for_component(&endpoint.into());
         let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
             endpoint: endpoint.to_owned(),
@@ -58,6 +60,7 @@ impl WriteMetrics {
         };
 
         Self {
+            _registry: metrics.clone(),
             sent: ProfileTotals {
                 bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
                 profiles: counter(

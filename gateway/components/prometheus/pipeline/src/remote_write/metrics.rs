@@ -97,6 +97,8 @@ const EVICTION_REASONS: [&str; 5] = [
 /// The metrics of one endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointMetrics {
+    /// The series are removed with the endpoint, which its component can outlive.
+    _registry: MetricsRegistry,
     labels: EndpointLabels,
     dropped: Family<DroppedLabels, Counter>,
     by_rules: Counter,
@@ -131,7 +133,8 @@ pub(super) struct QueueSizes {
 
 impl EndpointMetrics {
     pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: QueueSizes) -> Self {
-        let metrics = ctx.services().metrics();
+        let key = format!("{name} {url}").into();
+        let metrics = &ctx.services().metrics().for_component(&key);
         let labels = EndpointLabels {
             component_id: ctx.id().to_string(),
             remote_name: name.to_owned(),
@@ -170,6 +173,7 @@ impl EndpointMetrics {
         );
 
         let endpoint_metrics = Self {
+            _registry: metrics.clone(),
             by_rules: by_reason("dropped_series"),
             too_old: by_reason("too_old"),
             histograms_off: by_reason("native_histograms_off"),
