@@ -15,7 +15,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Ring, RingKey, ZoneId};
+use crate::{KeyCosts, Ring, RingKey, ZoneId, spread::SPREAD};
 
 /// Number of heavy keys that a member reports, which keeps the gossiped value small. Once some have
 /// moved, the next ones are reported.
@@ -66,8 +66,8 @@ impl ShardWorkload {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pins {
     /// Incremented on each change.
-    version: u64,
-    owners: BTreeMap<RingKey, String>,
+    pub(crate) version: u64,
+    pub(crate) owners: BTreeMap<RingKey, String>,
 }
 
 impl Pins {
@@ -94,7 +94,16 @@ impl Pins {
     /// Computes pins that balance the load better than those of `ring`, given each member's `work`
     /// by name. Returns `None` if no move helps.
     pub fn improved(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
-        let mut table = LoadTable::new(ring, work)?;
+        Self::improved_with(ring, work, &KeyCosts::new())
+    }
+
+    /// Like [`Pins::improved`], but also moves the spreadable keys that are not spread.
+    pub fn improved_with(
+        ring: &Ring,
+        work: &BTreeMap<&str, &ShardWorkload>,
+        spreadable: &KeyCosts,
+    ) -> Option<Self> {
+        let mut table = LoadTable::new(ring, work, spreadable)?;
         let mut owners = ring.pins().owners.clone();
         let mut is_better = false;
         let is_uneven = table.is_uneven();
@@ -113,7 +122,7 @@ impl Pins {
 
         if owners.len() > PINS_MAX {
             // Unpin keys that are no longer heavy.
-            owners.retain(|key, _| table.costs.contains_key(key));
+            owners.retain(|key, owner| owner == SPREAD || table.costs.contains_key(key));
         }
         let pins = Self {
             version: ring.pins().version + 1,
@@ -156,7 +165,11 @@ struct LoadTable<'a> {
 
 impl<'a> LoadTable<'a> {
     /// Returns `None` with fewer than two members.
-    fn new(ring: &'a Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
+    fn new(
+        ring: &'a Ring,
+        work: &BTreeMap<&str, &ShardWorkload>,
+        spreadable: &KeyCosts,
+    ) -> Option<Self> {
         let workloads = ring.members().iter().map(|name| work.get(&**name).copied());
         let loads: Vec<u64> = workloads
             .map(|work| work.map_or(0, |work| work.rate))
@@ -169,7 +182,11 @@ impl<'a> LoadTable<'a> {
             / count;
 
         let mut costs = BTreeMap::new();
-        for (key, cost) in work.values().flat_map(|work| &work.heavy) {
+        let heavy = work.values().flat_map(|work| &work.heavy);
+        let unspread = spreadable
+            .iter()
+            .filter(|(key, _)| !ring.pins().is_spread(**key));
+        for (key, cost) in heavy.map(|(key, cost)| (key, cost)).chain(unspread) {
             if let Some(owner) = ring.owner_index(*key) {
                 let (known, _) = costs.entry(*key).or_insert((0_u64, owner));
                 *known = known.saturating_add(*cost);

@@ -11,13 +11,14 @@ use tokio::{
 };
 
 use crate::{
-    Health, KeyChecksum, Load, Pins, ShardWorkload, State, Transport, View,
+    Health, KeyChecksum, KeyCosts, Load, Pins, ShardWorkload, State, Transport, View,
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS,
-        STATE, VERSION, WORK, ZONE, format_hex,
+        ROUTING, SPREADABLE, STATE, VERSION, WORK, ZONE, format_hex,
     },
+    spread,
     supervisor::{GossipSupervisor, highest_generation},
     view::MissingMembers,
 };
@@ -206,6 +207,32 @@ impl Cluster {
         self.set(WORK, &work.to_string()).await;
     }
 
+    /// Publishes the costs of the spreadable keys that this member has received.
+    pub async fn set_spreadable_costs(&self, costs: &KeyCosts) {
+        self.set(SPREADABLE, &spread::format_costs(costs)).await;
+    }
+
+    /// The costs of spreadable keys, summed over the live members. They are not part of the
+    /// [`View`], because only one member needs them.
+    pub async fn spreadable_costs(&self) -> KeyCosts {
+        let read = |chitchat: &mut Chitchat| {
+            let mut sum = KeyCosts::new();
+            let states = chitchat
+                .live_nodes()
+                .filter_map(|id| chitchat.node_state(id));
+            for report in states.filter_map(|state| state.get(SPREADABLE)) {
+                spread::add_costs(&mut sum, report);
+            }
+            sum
+        };
+        self.gossip.with(read).await
+    }
+
+    /// Publishes this member's part in the agreement on routing keys. The format is the caller's.
+    pub async fn set_routing(&self, report: &str) {
+        self.set(ROUTING, report).await;
+    }
+
     /// Publishes this member's progress in handing over keys. The format is the caller's.
     pub async fn set_handover(&self, report: &str) {
         self.set(HANDOVER, report).await;
@@ -370,6 +397,7 @@ async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
 fn initial_values(options: &Options, zone: Option<String>) -> Vec<(String, String)> {
     let values = [
         (ZONE, zone),
+        (ROUTING, Some(String::new())),
         (STATE, Some(State::Joining.to_string())),
         (VERSION, Some(options.version.clone())),
         (PEER, options.peer.map(|peer| peer.to_string())),

@@ -4,14 +4,19 @@ use std::collections::BTreeMap;
 
 use crate::{Pins, ZoneId};
 
-/// The members, zones and pins of a [`Ring`](crate::Ring). It is much smaller than the ring, and
-/// cheaper to build.
+/// The names from which each receiver computes its keys, by component ID. Their meaning is the
+/// receiver's.
+pub type RoutingKeys = BTreeMap<String, Vec<String>>;
+
+/// The members, zones, pins and routing keys of a [`Ring`](crate::Ring). It is much smaller than the
+/// ring, and cheaper to build.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingLayout {
     /// Sorted and deduplicated.
     pub(crate) members: Vec<String>,
     pub(crate) zones: Vec<ZoneId>,
     pub(crate) pins: Pins,
+    routing_keys: Option<RoutingKeys>,
 }
 
 impl RingLayout {
@@ -23,7 +28,37 @@ impl RingLayout {
             members: members.into_keys().collect(),
             zones: zones.unwrap_or_default(),
             pins,
+            routing_keys: None,
         }
+    }
+
+    /// Sets the agreed routing keys. `None` means that some member cannot agree on any.
+    #[must_use]
+    pub fn with_routing_keys(mut self, keys: Option<RoutingKeys>) -> Self {
+        self.routing_keys = keys;
+        self
+    }
+
+    /// The agreed routing keys with their component IDs, in order.
+    pub fn routing_keys(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
+        self.routing_keys.iter().flatten()
+    }
+
+    /// The agreed routing key of a receiver.
+    pub fn routing_key(&self, component: &str) -> Option<&[String]> {
+        Some(self.routing_keys.as_ref()?.get(component)?)
+    }
+
+    /// Whether the members can agree on a receiver's routing key, but have not yet.
+    pub fn lacks_routing_key(&self, component: &str) -> bool {
+        self.routing_keys.is_some() && self.routing_key(component).is_none()
+    }
+
+    /// Whether an item can have another key in the other layout, because a routing key or the set of
+    /// spread keys differs.
+    pub fn has_other_keys(&self, other: &Self) -> bool {
+        self.routing_keys().ne(other.routing_keys())
+            || self.pins.spread_keys().ne(other.pins.spread_keys())
     }
 
     /// The members' zones in the order of their names. Empty unless zones apply.

@@ -27,6 +27,7 @@ mod member;
 mod replay_window;
 mod ring;
 mod skew;
+mod spread;
 mod supervisor;
 mod timeout_scale;
 mod transport;
@@ -43,10 +44,11 @@ pub use crypto::{
 };
 pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
-pub use layout::RingLayout;
+pub use layout::{RingLayout, RoutingKeys};
 pub use liveness::SILENCE_MAX;
 pub use member::{KeyChecksum, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
+pub use spread::{KeyCosts, SPREADABLE_MAX};
 pub use supervisor::{GOSSIP_INTERVAL, Health};
 #[doc(hidden)]
 pub use timeout_scale::{scale_timeout, set_timeout_scale};

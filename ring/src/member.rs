@@ -70,6 +70,8 @@ pub struct Load {
 /// Peers receive values in the order of publication, which is alphabetical after a restart of gossip.
 /// The zone comes first, so that a member never appears to lack it.
 pub(crate) const ZONE: &str = "availability_zone";
+/// Its presence shows that a member can agree on routing keys, so it precedes the state and version.
+pub(crate) const ROUTING: &str = "routing";
 pub(crate) const STATE: &str = "state";
 pub(crate) const PEER: &str = "peer";
 pub(crate) const CERTIFICATE: &str = "certificate";
@@ -77,6 +79,7 @@ pub(crate) const VERSION: &str = "version";
 pub(crate) const CONFIGURATION: &str = "configuration";
 pub(crate) const LOAD: &str = "load";
 pub(crate) const WORK: &str = "work";
+pub(crate) const SPREADABLE: &str = "spreadable";
 pub(crate) const HANDOVER: &str = "handover";
 pub(crate) const CONDITION: &str = "condition";
 pub(crate) const DEMAND: &str = "demand";

@@ -9,7 +9,8 @@ use chitchat::ChitchatId;
 use tokio::time::Instant;
 
 use crate::{
-    KeyChecksum, Member, Pins, Ring, RingLayout, State, ZoneId, liveness::MemberObservation, member,
+    KeyChecksum, KeyCosts, Member, Pins, Ring, RingLayout, State, ZoneId,
+    liveness::MemberObservation, member,
 };
 
 /// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
@@ -50,6 +51,7 @@ pub struct View {
     handovers: BTreeMap<String, (u64, String)>,
     conditions: BTreeMap<String, String>,
     zones: BTreeMap<String, String>,
+    routing: BTreeMap<String, String>,
     superseded: bool,
     left_out: usize,
 }
@@ -70,6 +72,7 @@ impl View {
             handovers: BTreeMap::new(),
             conditions: BTreeMap::new(),
             zones: BTreeMap::new(),
+            routing: BTreeMap::new(),
             superseded: false,
             left_out: 0,
         };
@@ -166,6 +169,9 @@ impl View {
         if let Some(zone) = process.and_then(|process| member::read_zone(process.state)) {
             self.zones.insert(member.name.clone(), zone.to_owned());
         }
+        if let Some(report) = process.and_then(|process| process.state.get(member::ROUTING)) {
+            self.routing.insert(member.name.clone(), report.to_owned());
+        }
         self.members.insert(member.name.clone(), member);
     }
 
@@ -220,11 +226,25 @@ impl View {
     /// The members that keep zones from applying. Joining and leaving ones count, because they must
     /// agree on the ring too, and may run a version without zones.
     pub fn members_without_zone(&self) -> impl Iterator<Item = &str> {
-        // A member's heartbeat can arrive before its values.
+        self.known_names().filter(|name| self.zone(name).is_none())
+    }
+
+    /// What a live member has published with [`Cluster::set_routing`](crate::Cluster::set_routing).
+    pub fn routing(&self, member: &str) -> Option<&str> {
+        self.routing.get(member).map(String::as_str)
+    }
+
+    /// The members, also joining and leaving ones, whose version cannot agree on routing keys.
+    pub fn members_without_routing(&self) -> impl Iterator<Item = &str> {
+        self.known_names()
+            .filter(|name| self.routing(name).is_none())
+    }
+
+    /// The members whose first values have arrived. A heartbeat can arrive before them.
+    fn known_names(&self) -> impl Iterator<Item = &str> {
         self.members()
             .filter(|member| member.state != State::Joining || !member.version.is_empty())
             .map(|member| member.name.as_str())
-            .filter(|name| self.zone(name).is_none())
     }
 
     /// The newest pins that any member has published.
@@ -250,13 +270,26 @@ impl View {
     /// Computes pins that balance the load better, if possible. Returns `None` while members run
     /// different versions, because one of them may not support pins. Build metadata is ignored.
     pub fn improved_pins(&self) -> Option<Pins> {
+        self.improved_pins_with(&KeyCosts::new())
+    }
+
+    /// Like [`View::improved_pins`], but also moves the spreadable keys that are not spread.
+    pub fn improved_pins_with(&self, spreadable: &KeyCosts) -> Option<Pins> {
         let mut versions = self.active().map(|member| member.version.split('+').next());
         let first = versions.next()?;
         if versions.any(|version| version != first) {
             return None;
         }
         let work = self.active().map(|member| (&*member.name, &member.work));
-        Pins::improved(&self.ring(), &work.collect())
+        Pins::improved_with(&self.ring(), &work.collect(), spreadable)
+    }
+
+    /// See [`Pins::spreading`]. A member that is alone spreads nothing.
+    pub fn spreading_pins(&self, spreadable: &KeyCosts) -> Option<Pins> {
+        let members = Some(self.active().count() as u64).filter(|count| *count > 1)?;
+        let rates = self.active().map(|member| member.work.rate);
+        let mean = rates.fold(0, u64::saturating_add) / members;
+        self.pins().spreading(spreadable, mean)
     }
 
     /// The names and handover reports of the live members, and of those that left within about the

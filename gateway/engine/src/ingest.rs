@@ -10,9 +10,11 @@ mod dedup;
 mod intake;
 mod minority;
 mod router;
+mod split_context;
 
 pub use backlog::InputBacklog;
 pub(crate) use backlog::remove_worker_state;
 pub use dedup::REQUEST_ID_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
-pub use router::{ShardFormat, ShardRouter};
+pub use router::{RouterRegistration, ShardFormat, ShardRouter};
+pub use split_context::SplitContext;

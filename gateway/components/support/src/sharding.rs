@@ -4,7 +4,7 @@ mod handoff;
 
 use std::{sync::Arc, time::Duration};
 
-pub use engine::ingest::{ShardFormat, ShardRouter};
+pub use engine::ingest::{ShardFormat, ShardRouter, SplitContext};
 use engine::{
     cluster::{
         ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey,

@@ -1,18 +1,18 @@
-//! Evens out the load between members by pinning heavy keys.
+//! Evens out the load between members by spreading and pinning heavy keys.
 
 use std::{sync::Arc, time::Duration};
 
-use ring::{Cluster, Pins};
+use ring::{Cluster, KeyCosts, Pins, RoutingKeys};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{node::NodeState, workload::Workload};
+use super::{node::NodeState, routing::RoutingReports, workload::Workload};
 
-/// Number of windows for which ownership must be stable before keys are pinned. Reported loads
-/// average two windows, and members' windows are not aligned.
+/// Number of windows for which ownership must be stable before keys are pinned, and for which a new
+/// routing key is measured. Reported loads average two windows, and members' windows are not aligned.
 const STABLE_WINDOWS: u32 = 3;
 
-/// Publishes this node's load once per window. The first member by name also pins heavy keys when
-/// the load is uneven.
+/// Publishes this node's load once per window. The first member by name also spreads and pins heavy
+/// keys.
 pub(super) async fn run(
     cluster: Arc<Cluster>,
     shared: Arc<NodeState>,
@@ -25,9 +25,15 @@ pub(super) async fn run(
     windows.tick().await;
 
     let mut stable_windows = 0;
+    let mut pending_keys = RoutingKeys::new();
+    let mut measured_windows = 0;
     loop {
         windows.tick().await;
         cluster.set_work(&workload.rotate_window(window)).await;
+        let pins = shared.view().pins().clone();
+        let own_costs = workload.rotate_targets(window, &pins);
+        cluster.set_spreadable_costs(&own_costs).await;
+
         stable_windows += 1;
         if owners.has_changed().unwrap_or_default() {
             owners.mark_unchanged();
@@ -35,16 +41,48 @@ pub(super) async fn run(
         }
 
         let view = shared.view();
-        if stable_windows < STABLE_WINDOWS || !view.is_balancer() {
+        let routing = RoutingReports::read(&view);
+        if std::mem::replace(&mut pending_keys, routing.pending()) != pending_keys {
+            measured_windows = 0;
+        }
+        measured_windows += 1;
+        if !view.is_balancer() {
+            shared.routing.set_measured(RoutingKeys::new());
             continue;
         }
-        if let Some(pins) = view.improved_pins() {
+
+        // A key's cost does not depend on its owner, so spreading need not wait for a stable ring.
+        let costs = match routing.agreed() {
+            Some(_) => cluster.spreadable_costs().await,
+            None => KeyCosts::new(),
+        };
+        // The ring does not use the keys that are only being measured, so moving them has no effect.
+        let no_costs = KeyCosts::new();
+        let movable = if pending_keys.is_empty() {
+            &costs
+        } else {
+            &no_costs
+        };
+        if let Some(pins) = view.spreading_pins(&costs) {
+            let spread = pins.spread_keys().count();
+            tracing::info!(
+                spread,
+                "changing the targets whose series are spread over all nodes"
+            );
+            cluster.pin(&pins).await;
+        } else if stable_windows >= STABLE_WINDOWS
+            && let Some(pins) = view.improved_pins_with(movable)
+        {
             tracing::info!(
                 pinned = pins.len(),
                 "cluster load is uneven; moving heavy targets and streams"
             );
             cluster.pin(&pins).await;
         }
+
+        // After the pins, because gossip keeps the order.
+        let measured = (measured_windows >= STABLE_WINDOWS).then(|| pending_keys.clone());
+        shared.routing.set_measured(measured.unwrap_or_default());
     }
 }
 

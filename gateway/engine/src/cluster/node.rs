@@ -31,7 +31,7 @@ use super::{
     ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, HandoverTimes, JoinAddresses,
     KeyOwnership, KeyTenure, MinimumSize, NodeClock, OrderStamp, OrderTimeout, OwnershipLease,
     OwnershipSnapshot, PeerAck, PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery,
-    Workload,
+    WantedKey, Workload,
     admission::ClusterAdmission,
     audit::{AuditResult, OwnershipAudit},
     events::{MembershipEvents, log_admission, log_changes, log_size},
@@ -39,6 +39,7 @@ use super::{
     handover::StallGate,
     ownership::PreviousRing,
     roster::Roster,
+    routing::{KeyAnnouncement, RoutingAnnouncer, RoutingReports},
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
     zones::{TargetLocality, ZoneStatus},
@@ -129,6 +130,7 @@ pub(super) struct NodeState {
     pub(super) events: MembershipEvents,
     pub(super) cluster: Arc<Cluster>,
     pub(super) roster: Arc<Mutex<Roster>>,
+    pub(super) routing: RoutingAnnouncer,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
@@ -349,6 +351,11 @@ impl ClusterNode {
     /// Registers a component's handler for peer requests until the returned guard is dropped.
     pub fn register_handler(&self, component: &str, handler: Arc<dyn PeerHandler>) -> HandlerGuard {
         self.handlers.open(component, handler)
+    }
+
+    /// Announces the routing key that a receiver wants, until the result is dropped.
+    pub(crate) fn announce_key(&self, component: &str, key: WantedKey) -> Option<KeyAnnouncement> {
+        Some(self.node.as_ref()?.shared.routing.announce(component, key))
     }
 
     /// Sends a request to a member, and returns once it is durable there.
@@ -733,6 +740,7 @@ async fn build_ring(view: &Arc<View>) -> Ring {
 
 fn ring_layout(view: &View) -> RingLayout {
     view.layout(&evicted_members(view))
+        .with_routing_keys(RoutingReports::read(view).agreed())
 }
 
 fn snapshot_owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {

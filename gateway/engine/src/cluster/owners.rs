@@ -47,6 +47,13 @@ impl OwnershipSnapshot {
         let fingerprint = members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash));
         let zones = ring.layout().zones().iter();
         let fingerprint = zones.fold(fingerprint, |hash, zone| xxh64(&zone.to_bytes(), hash));
+        let keys = ring.layout().routing_keys();
+        let fingerprint = keys.fold(fingerprint, |hash, (component, names)| {
+            let hash = xxh64(component.as_bytes(), hash ^ names.len() as u64);
+            names
+                .iter()
+                .fold(hash, |hash, name| xxh64(name.as_bytes(), hash))
+        });
         let membership = Some(Membership {
             me,
             ring,
@@ -59,8 +66,13 @@ impl OwnershipSnapshot {
     }
 
     /// The ring, if there is a cluster.
-    pub(super) fn ring(&self) -> Option<&Ring> {
+    pub(crate) fn ring(&self) -> Option<&Ring> {
         self.membership.as_ref().map(|membership| &membership.ring)
+    }
+
+    /// See [`RingLayout::routing_key`].
+    pub fn routing_key(&self, component: &str) -> Option<&[String]> {
+        self.ring()?.layout().routing_key(component)
     }
 
     /// See [`Ring::key_in_zone`].
@@ -175,6 +187,7 @@ mod tests {
             layout("a", None, "0"),
             layout("ab", None, "1\n0000000000000001, b"),
             layout("ab", Some("east"), "0"),
+            same.with_routing_keys(Some([("receiver".to_owned(), Vec::new())].into())),
         ] {
             assert!(!owners.is_current(&other, true));
             let other = OwnershipSnapshot::member("a".to_owned(), Ring::from_layout(other), true);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ring::{Health, Member, State, View};
+use ring::{Health, Member, RoutingKeys, State, View};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
-    withdrawal::MemberCondition,
+    routing::RoutingReports, withdrawal::MemberCondition,
 };
 use crate::telemetry::build_info::split_version;
 
@@ -80,6 +80,12 @@ pub struct ClusterStatus {
     pub gossip_restarts: u64,
     /// Number of heavy targets and streams pinned to another member to balance the load.
     pub pinned: usize,
+    /// Number of those that are spread over all members.
+    pub spread: usize,
+    /// The agreed routing key of each receiver. It is empty while a member runs an earlier release.
+    pub routing_keys: RoutingKeys,
+    /// The keys that all members want, and that apply once their load has been measured.
+    pub pending_routing_keys: RoutingKeys,
     /// The members that own no keys because they cannot serve them, each with the reason.
     pub withdrawn: BTreeMap<String, String>,
     /// A sentence for each withdrawal, each fault of a member that keeps its keys, and each skew.
@@ -146,7 +152,11 @@ impl ClusterStatus {
             member_problems.push(format!("clock skew: the clock of {name} differs from this node's by {seconds:+} s; synchronise the clocks"));
         }
 
+        let routing = RoutingReports::read(view);
         Self {
+            spread: view.pins().spread_keys().count(),
+            routing_keys: routing.agreed().unwrap_or_default(),
+            pending_routing_keys: routing.pending(),
             cluster: cluster.to_owned(),
             admitted: admission.admits(),
             quorum: roster.quorum(),

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use ring::{HEAVY_MAX, HEAVY_PART, RingKey, ShardWorkload};
+use ring::{HEAVY_MAX, HEAVY_PART, KeyCosts, Pins, RingKey, SPREADABLE_MAX, ShardWorkload};
 
 /// Maximum keys tracked per window. Frequent keys are likely to be among the first.
 const KEYS_MAX: usize = 10_000;
@@ -25,6 +25,9 @@ pub struct LoadMeter {
 struct LoadWindows {
     current: LoadWindow,
     previous: LoadWindow,
+    /// The bytes of remote write targets in the same two windows.
+    targets: HashMap<RingKey, u64>,
+    previous_targets: HashMap<RingKey, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +40,15 @@ impl Workload {
     /// Creates a workload that counts.
     pub(super) fn counting() -> Self {
         Self(Some(Arc::default()))
+    }
+
+    pub(crate) const fn uncounted() -> Self {
+        Self(None)
+    }
+
+    /// Whether load is counted, which is when the cluster balances it.
+    pub fn is_counting(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Returns a meter for a key whose data is processed entirely on this node.
@@ -62,11 +74,48 @@ impl Workload {
         });
     }
 
+    /// Records the cost of targets whose series were received on this node, and can be spread.
+    pub fn record_targets(&self, targets: impl IntoIterator<Item = (RingKey, u64)>) {
+        self.with(|windows| {
+            let counted = &mut windows.targets;
+            for (key, bytes) in targets {
+                *counted.entry(key).or_default() += bytes;
+            }
+            // A heavy target arrives in bursts, so it need not be among the first.
+            if counted.len() > KEYS_MAX {
+                let mut costs: Vec<u64> = counted.values().copied().collect();
+                let (_, &mut cutoff, _) =
+                    costs.select_nth_unstable_by(KEYS_MAX / 2, |a, b| b.cmp(a));
+                counted.retain(|_, cost| *cost > cutoff);
+            }
+        });
+    }
+
+    /// Returns the spread and the heaviest targets of the last two windows, and starts a new one.
+    pub(super) fn rotate_targets(&self, window: Duration, pins: &Pins) -> KeyCosts {
+        let mut totals = HashMap::new();
+        self.with(|windows| {
+            let current = std::mem::take(&mut windows.targets);
+            totals = std::mem::replace(&mut windows.previous_targets, current);
+            for (key, bytes) in &windows.previous_targets {
+                *totals.entry(*key).or_default() += bytes;
+            }
+        });
+
+        let mut totals: Vec<_> = totals.into_iter().collect();
+        totals.sort_by_cached_key(|(key, bytes)| (!pins.is_spread(*key), Reverse(*bytes), *key));
+        let seconds = (2 * window).as_secs_f64();
+        let rate = |(key, bytes): (RingKey, u64)| (key, (bytes as f64 / seconds).ceil() as u64);
+        totals.into_iter().take(SPREADABLE_MAX).map(rate).collect()
+    }
+
     /// Returns the load over the last two windows, each of length `window`, and starts a new one.
     pub(super) fn rotate_window(&self, window: Duration) -> ShardWorkload {
         let mut work = ShardWorkload::default();
         self.with(|windows| {
-            let LoadWindows { current, previous } = windows;
+            let LoadWindows {
+                current, previous, ..
+            } = windows;
             let seconds = (2 * window).as_secs_f64();
             let rate = |bytes: u64| (bytes as f64 / seconds) as u64;
             let bytes = current.bytes + previous.bytes;
@@ -131,6 +180,24 @@ mod tests {
         let disabled = Workload::default();
         disabled.load_meter(key(1)).add(5);
         assert_eq!(disabled.rotate_window(WINDOW), ShardWorkload::default());
+    }
+
+    #[test]
+    fn heavy_target_is_found_after_many_light_ones() {
+        let workload = Workload::counting();
+        let light = |numbers: std::ops::Range<u64>| {
+            for number in numbers {
+                workload.record_targets([(RingKey::from_hash(number), 100 + number % 7)]);
+            }
+        };
+        light(1..30_000);
+        workload.record_targets([(RingKey::from_hash(0), 20_000)]);
+        light(30_000..60_000);
+        workload.with(|windows| assert!(windows.targets.len() <= KEYS_MAX));
+
+        let costs = workload.rotate_targets(Duration::from_secs(10), &Pins::default());
+        assert_eq!(costs.len(), SPREADABLE_MAX);
+        assert_eq!(costs[&RingKey::from_hash(0)], 1000);
     }
 
     #[test]

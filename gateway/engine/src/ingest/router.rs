@@ -11,7 +11,7 @@ use prometheus_client::metrics::{counter::Counter, family::Family};
 use tokio::{sync::watch, task::yield_now, time::timeout};
 
 use super::{
-    AcceptedBatch, Intake,
+    AcceptedBatch, Intake, SplitContext,
     minority::{MinorityGuard, minority_refusal},
 };
 use crate::{
@@ -20,9 +20,9 @@ use crate::{
         RefusalCause, Signal, offload,
     },
     cluster::{
-        ClusterNode, HandlerGuard, KeyTenure, OTHER_CONFIGURATION, OwnershipLease,
+        ClusterNode, HandlerGuard, KeyAnnouncement, KeyTenure, OTHER_CONFIGURATION, OwnershipLease,
         OwnershipSnapshot, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, RING_CHANGED,
-        Ring, RingKey, Workload,
+        Ring, RingKey, WantedKey,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::{SeriesIdentity, TenantGuard},
@@ -30,6 +30,9 @@ use crate::{
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
+
+/// How long the first requests of a new receiver wait for the members to agree on its routing key.
+const ROUTING_KEY_WAIT: Duration = Duration::from_secs(4);
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
@@ -44,21 +47,25 @@ pub trait ShardFormat: Send + Sync + 'static {
         true
     }
 
-    /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
-    /// that can be heavy enough to pin are recorded in `workload`.
+    /// The configured key for metrics. It takes effect once the members have agreed on it, and
+    /// arrives in [`SplitContext::routing_key`].
+    fn wanted_key(&self) -> Option<WantedKey> {
+        None
+    }
+
+    /// Splits a payload into one shard per owner, given as an index into [`Ring::members`].
     ///
     /// # Errors
     /// If the payload is of another kind or is corrupt.
     fn split(
         &self,
         payload: &Payload,
-        ring: &Ring,
-        workload: &Workload,
+        context: SplitContext<'_>,
     ) -> Result<Vec<(usize, Payload)>, Refusal>;
 
     /// The key by which [`ShardFormat::split`] assigns a series or stream, or `None` if it is not
     /// routed.
-    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey>;
+    fn series_key(&self, series: SeriesIdentity<'_>, context: SplitContext<'_>) -> Option<RingKey>;
 
     /// The uncompressed size of a payload, as a measure of load.
     fn size(&self, payload: &Payload) -> u64;
@@ -88,8 +95,17 @@ pub struct ShardRouter {
     /// Replaces it for metrics while this node is cut off.
     minority_guard: Arc<MinorityGuard>,
     signals: Arc<[Signal]>,
+    /// `None` unless metrics are routed.
+    wanted_key: Option<Arc<WantedKey>>,
     forwarded: Counter,
     failovers: Counter,
+}
+
+/// Keeps a router reachable for peers, and its routing key announced.
+#[must_use = "the router is unregistered when this is dropped"]
+pub struct RouterRegistration {
+    _handler: HandlerGuard,
+    _announcement: Option<KeyAnnouncement>,
 }
 
 impl ShardRouter {
@@ -108,9 +124,18 @@ impl ShardRouter {
         }
 
         let format = Arc::new(format);
-        let keys = format.clone();
-        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer)
-            .sharded(move |series| keys.series_key(series));
+        let signals: Arc<[Signal]> = signals.into_iter().collect();
+        let wanted_key = format.wanted_key();
+        let wanted_key = wanted_key.filter(|_| signals.contains(&Signal::Metrics));
+
+        let (keys, owners, component) = (format.clone(), cluster.owners(), ctx.id().clone());
+        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded(
+            move |tenant, series| {
+                let owners = owners.borrow();
+                let context = SplitContext::of_receiver(owners.ring()?, tenant, &component);
+                keys.series_key(series, context)
+            },
+        );
         Some(Self {
             cluster: cluster.clone(),
             format,
@@ -121,7 +146,8 @@ impl ShardRouter {
                 consumer: consumer.clone(),
             }),
             consumer,
-            signals: signals.into_iter().collect(),
+            signals,
+            wanted_key: wanted_key.map(Arc::new),
             forwarded: component_counter(
                 ctx,
                 "corten_cluster_forwarded_items",
@@ -136,9 +162,13 @@ impl ShardRouter {
     }
 
     /// Accepts shards from peers until the returned guard is dropped.
-    pub fn register(&self) -> HandlerGuard {
+    pub fn register(&self) -> RouterRegistration {
         let handler = Arc::new(self.clone());
-        self.cluster.register_handler(&self.component, handler)
+        let announce = |key: &WantedKey| self.cluster.announce_key(&self.component, key.clone());
+        RouterRegistration {
+            _handler: self.cluster.register_handler(&self.component, handler),
+            _announcement: self.wanted_key.as_deref().and_then(announce),
+        }
     }
 
     /// Subscribes to changes of ownership.
@@ -175,7 +205,7 @@ impl ShardRouter {
     }
 
     async fn route(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
-        let (owners, lease) = self.owners_for(&batch).await;
+        let (owners, lease) = self.owners_for(&batch).await?;
         let is_routed = self.format.is_routed(batch.signal());
         let Some((me, ring)) = owners.shared().filter(|_| is_routed) else {
             return self.store(batch).await;
@@ -203,15 +233,47 @@ impl ShardRouter {
 
     /// The owners by which to route a batch. Metrics wait until all members use the same ring, so
     /// that the samples of a series do not alternate between two nodes.
-    async fn owners_for(&self, batch: &Batch) -> (Arc<OwnershipSnapshot>, OwnershipLease) {
-        if batch.signal() == Signal::Metrics {
-            self.cluster.agreed_owners().await
-        } else {
-            (
-                self.cluster.owners().borrow().clone(),
-                OwnershipLease::default(),
-            )
+    async fn owners_for(
+        &self,
+        batch: &Batch,
+    ) -> Result<(Arc<OwnershipSnapshot>, OwnershipLease), Refusal> {
+        if batch.signal() != Signal::Metrics {
+            let owners = self.cluster.owners().borrow().clone();
+            return Ok((owners, OwnershipLease::default()));
         }
+
+        loop {
+            let (owners, lease) = self.cluster.agreed_owners().await;
+            if !self.awaits_routing_key(&owners) {
+                return Ok((owners, lease));
+            }
+            drop(lease);
+            Box::pin(self.wait_for_routing_key(batch)).await?;
+        }
+    }
+
+    fn awaits_routing_key(&self, owners: &OwnershipSnapshot) -> bool {
+        let shared = owners.shared();
+        shared.is_some_and(|(_, ring)| self.lacks_routing_key(ring))
+    }
+
+    fn lacks_routing_key(&self, ring: &Ring) -> bool {
+        self.wanted_key.is_some() && ring.layout().lacks_routing_key(&self.component)
+    }
+
+    async fn wait_for_routing_key(&self, batch: &Batch) -> Result<(), Refusal> {
+        let mut owners = self.cluster.owners();
+        let agreed = owners.wait_for(|owners| !self.awaits_routing_key(owners));
+        if let Ok(Ok(_)) = timeout(ROUTING_KEY_WAIT, agreed).await {
+            return Ok(());
+        }
+
+        let message = "the cluster has not yet agreed on this receiver's routing key";
+        let refusal = Refusal::unavailable("owner", message);
+        let tenant = &batch.context.tenant;
+        self.intake
+            .refuse(batch.signal(), tenant, &refusal, batch.items());
+        Err(refusal)
     }
 
     fn split<'r>(
@@ -220,9 +282,15 @@ impl ShardRouter {
         ring: &'r Ring,
         me: &'r str,
     ) -> Result<Vec<(&'r str, Batch)>, Refusal> {
-        let shards = self
-            .format
-            .split(&batch.payload, ring, self.cluster.workload())?;
+        let context = SplitContext {
+            local: ring
+                .members()
+                .binary_search_by(|name| name.as_str().cmp(me))
+                .unwrap_or(ring.members().len()),
+            workload: self.cluster.workload(),
+            ..SplitContext::of_receiver(ring, &batch.context.tenant, &self.component)
+        };
+        let shards = self.format.split(&batch.payload, context)?;
         let shards = shards.into_iter().map(|(index, payload)| {
             if let (Payload::Otlp(shard), Payload::Otlp(request)) = (&payload, &batch.payload) {
                 shard.reuse_frame_of(request);
@@ -278,11 +346,18 @@ impl ShardRouter {
         let mut unmoved = vec![batch.payload];
         for key_move in tenure.moves() {
             for payload in std::mem::take(&mut unmoved) {
-                let Some((ring, me)) = &key_move.previous else {
+                // A receiver that was renamed or added again may have had any key before.
+                let previous = key_move.previous.as_ref();
+                let Some((ring, me)) = previous.filter(|(ring, _)| !self.lacks_routing_key(ring))
+                else {
                     parts.push((key_move.epoch, payload));
                     continue;
                 };
-                for (owner, part) in self.format.split(&payload, ring, &Workload::default())? {
+                let context = SplitContext {
+                    local: *me,
+                    ..SplitContext::of_receiver(ring, &batch.context.tenant, &self.component)
+                };
+                for (owner, part) in self.format.split(&payload, context)? {
                     if owner == *me {
                         unmoved.push(part);
                     } else {
@@ -333,7 +408,7 @@ impl ShardRouter {
         drop(lease);
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
-        let (current, _lease) = self.owners_for(&shard).await;
+        let (current, _lease) = self.owners_for(&shard).await?;
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;
         };

@@ -9,11 +9,11 @@ use super::{
     series_keys, series_set::SeriesPlacement,
 };
 use crate::batch::{
-    Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites,
+    Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites, Tenant,
 };
 
 /// Returns the ring key of a series, or `None` if it is not routed.
-type SeriesKeyFn = dyn Fn(SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync;
+type SeriesKeyFn = dyn Fn(&Tenant, SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync;
 
 /// A receiver's outputs, behind the limits that depend on stored data. Cheap to clone.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl TenantGuard {
     #[must_use]
     pub fn sharded(
         self,
-        series_key: impl Fn(SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync + 'static,
+        series_key: impl Fn(&Tenant, SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync + 'static,
     ) -> Self {
         Self {
             series_key: Some(Arc::new(series_key)),
@@ -119,7 +119,8 @@ impl TenantGuard {
 
     fn placement_of(&self, series: SeriesIdentity<'_>, batch: &Batch) -> SeriesPlacement {
         match &self.series_key {
-            Some(key_of) => key_of(series).map_or(SeriesPlacement::Local, SeriesPlacement::Key),
+            Some(key_of) => key_of(&batch.context.tenant, series)
+                .map_or(SeriesPlacement::Local, SeriesPlacement::Key),
             None if batch.context.is_sharded => SeriesPlacement::UnknownKey,
             None => SeriesPlacement::Local,
         }

@@ -99,12 +99,18 @@ impl HaReplicas {
     }
 
     /// Marks a replica as live, and records a sample of a series. Returns false if that is unknown.
-    pub(super) fn refresh(&mut self, id: ReplicaId, hash: u64, now: u64) -> bool {
+    pub(super) fn refresh(
+        &mut self,
+        id: ReplicaId,
+        hash: u64,
+        find_placement: impl Fn() -> SeriesPlacement,
+        now: u64,
+    ) -> bool {
         let Some(series) = self.mark_live(id, now) else {
             return false;
         };
         let before = series.counted();
-        let is_known = series.refresh(hash, now);
+        let is_known = series.refresh(hash, find_placement, now);
         let after = series.counted();
         if after > before {
             let replicas = self.clusters[&id.cluster].iter();

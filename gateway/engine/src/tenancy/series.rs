@@ -162,15 +162,15 @@ impl ActiveSeries {
         hash: u64,
         replica: Option<ReplicaId>,
         labels: HashedLabels<'_, '_>,
-        find_placement: impl FnOnce() -> SeriesPlacement,
+        find_placement: impl Fn() -> SeriesPlacement,
         now: u64,
     ) -> SeriesAdmission {
         let is_in_replica = self
             .replicas
             .as_mut()
             .zip(replica)
-            .is_some_and(|(replicas, id)| replicas.refresh(id, hash, now));
-        if is_in_replica || self.admitted.refresh(hash, now) {
+            .is_some_and(|(replicas, id)| replicas.refresh(id, hash, &find_placement, now));
+        if is_in_replica || self.admitted.refresh(hash, &find_placement, now) {
             return SeriesAdmission::Accepted;
         }
 
@@ -188,7 +188,7 @@ impl ActiveSeries {
             }
             if total >= limit && !self.on_peers.expects_series(own) {
                 if self.only_observes
-                    && !self.observed.refresh(hash, now)
+                    && !self.observed.refresh(hash, || placement, now)
                     && self.reserve_memory(false)
                 {
                     self.observed.insert(hash, placement, now);

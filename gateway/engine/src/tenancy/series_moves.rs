@@ -28,6 +28,18 @@ impl OwnedKeys {
         Self(shared.map(|(me, ring)| (me.to_owned(), ring.clone())))
     }
 
+    /// Whether the keys of series can differ between the two rings.
+    fn has_other_keys(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some((_, ring)), Some((_, other))) => ring.layout().has_other_keys(other.layout()),
+            // The keys may have changed while this node was alone.
+            (Some((_, ring)), None) | (None, Some((_, ring))) => {
+                ring.layout().routing_keys().next().is_some()
+            }
+            (None, None) => false,
+        }
+    }
+
     pub(super) fn contains(&self, key: RingKey) -> bool {
         let shared = self.0.as_ref();
         shared.is_none_or(|(me, ring)| ring.owner(key) == Some(me.as_str()))
@@ -40,6 +52,8 @@ pub(super) struct RingChange {
     pub(super) owned: Arc<OwnedKeys>,
     /// In seconds since the process started.
     pub(super) time: u64,
+    /// Whether the keys that are stored with the series are out of date.
+    pub(super) has_other_keys: bool,
 }
 
 /// This node's view of the ring and of its peers' series, from one round to the next.
@@ -67,14 +81,17 @@ impl SeriesMoves {
         if self.fingerprint.replace(fingerprint) != Some(fingerprint) {
             // A member that has left is only in the previous reports, and a new one only in these.
             self.moving = Some(previous.max(peers));
+            let owned = Arc::new(owned());
             self.change = RingChange {
-                owned: Arc::new(owned()),
+                has_other_keys: owned.has_other_keys(&self.change.owned),
+                owned,
                 time: now,
             };
             self.is_settled = false;
             return true;
         }
 
+        self.change.has_other_keys = false;
         if now > self.change.time + SERIES_MOVE_SECONDS {
             self.moving = None;
         }

@@ -13,7 +13,8 @@ pub(super) enum SeriesPlacement {
     Local,
     /// The owner of this key.
     Key(RingKey),
-    /// The owner of a key that is lost, because a processor may have changed the labels.
+    /// The owner of a key that is lost, because a processor may have changed the labels, or
+    /// because the routing key has changed.
     UnknownKey,
 }
 
@@ -65,19 +66,24 @@ impl SeriesSet {
     }
 
     /// Records an item of a series, which then counts here. Returns false if the series is unknown.
-    pub(super) fn refresh(&mut self, hash: u64, now: u64) -> bool {
+    pub(super) fn refresh(
+        &mut self,
+        hash: u64,
+        find_placement: impl Fn() -> SeriesPlacement,
+        now: u64,
+    ) -> bool {
         let hash = SeriesHash(hash);
         let last_seen = now as u32;
         if let Some(series) = self.here.get_mut(&hash) {
             series.last_seen = last_seen;
             return true;
         }
-        let Some(mut series) = self.moved.remove(&hash) else {
-            return false;
-        };
-        series.last_seen = last_seen;
-        self.here.insert(hash, series);
-        true
+        let has_moved = self.moved.remove(&hash).is_some();
+        if has_moved {
+            // Its key may have changed meanwhile.
+            self.insert(hash.0, find_placement(), now);
+        }
+        has_moved
     }
 
     /// Adds an unknown series.
@@ -102,6 +108,12 @@ impl SeriesSet {
     /// Counts the series that the new ring assigns to this node, and no other sharded ones.
     pub(super) fn reassign(&mut self, change: &RingChange) {
         let Self { here, moved } = self;
+        if change.has_other_keys {
+            let all = here.values_mut().chain(moved.values_mut());
+            for series in all.filter(|series| series.position != LOCAL) {
+                series.position = UNKNOWN_KEY;
+            }
+        }
         moved.extend(here.extract_if(|_, series| !series.is_here(change)));
         here.extend(moved.extract_if(|_, series| series.is_here(change)));
         self.shrink();

@@ -77,7 +77,7 @@ fn stream_key(labels: &Labels) -> RingKey {
 }
 
 async fn run_guard(node: &TenantRegistry, batch: Batch) -> StagedWrites {
-    let guard = unsharded_guard(node).sharded(|series| match series {
+    let guard = unsharded_guard(node).sharded(|_, series| match series {
         SeriesIdentity::Loki(labels) => Some(stream_key(labels)),
         _ => None,
     });

@@ -16,6 +16,7 @@ use ring::RingKey;
 
 /// The output of a receiver for the data that this node owns.
 pub(crate) struct KeyedOutput {
+    pub(crate) component: Arc<str>,
     pub(crate) keys: ShardingKeys,
     pub(crate) cluster: ClusterNode,
     pub(crate) output: Arc<dyn Consumer>,
@@ -40,7 +41,9 @@ impl KeyedOutput {
     /// Forwards one batch per key. All of them are committed together.
     async fn split_by_key(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let body = batch.payload.otlp_body()?;
-        let key_of = |resource| self.keys.metrics.ring_key(resource).position();
+        let owners = self.cluster.owners().borrow().clone();
+        let keys = self.keys.with_agreed(owners.routing_key(&self.component));
+        let key_of = |resource| keys.metrics.ring_key(resource).position();
         let parts = protos::split(Signal::Metrics, &body, SplitGranularity::Resource, key_of);
         let routing = |hash| BatchRouting::Key(RingKey::from_hash(hash));
 

@@ -3,15 +3,19 @@
 use bytes::Bytes;
 use engine::{
     batch::{self, OtlpPayload, OtlpProfilesPayload, Payload, Refusal},
-    cluster::Workload,
+    cluster::WantedKey,
     graph::ComponentError,
     tenancy::SeriesIdentity,
 };
 use protos::{Resource, Signal, Span, SplitGranularity};
-use ring::{Ring, RingKey};
-use support::sharding::ShardFormat;
+use ring::RingKey;
 pub use support::sharding::ShardRouter;
+use support::sharding::{ShardFormat, SplitContext};
 use xxhash_rust::xxh3::xxh3_64;
+
+/// The names by which members gossip the key for metrics.
+const SERVICE: &str = "service";
+const RESOURCE: &str = "resource";
 
 /// The sharding key of each signal.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +52,17 @@ impl ShardingKeys {
         metrics: ShardingKey::Resource,
         traces: ShardingKey::TraceId,
     };
+
+    /// These keys with the one for metrics that the members have agreed on, if any.
+    #[must_use]
+    pub fn with_agreed(self, routing_key: Option<&[String]>) -> Self {
+        let metrics = match routing_key {
+            Some([name]) if name == SERVICE => ShardingKey::Service,
+            Some(_) => ShardingKey::Resource,
+            None => self.metrics,
+        };
+        Self { metrics, ..self }
+    }
 
     fn for_signal(self, signal: Signal) -> ShardingKey {
         match signal {
@@ -108,12 +123,23 @@ impl ShardFormat for ShardingKeys {
         key != Some(ShardingKey::Unrouted)
     }
 
+    fn wanted_key(&self) -> Option<WantedKey> {
+        let name = match self.metrics {
+            ShardingKey::Service => SERVICE,
+            _ => RESOURCE,
+        };
+        Some(WantedKey {
+            names: vec![name.to_owned()],
+            is_by_target: false,
+        })
+    }
+
     fn split(
         &self,
         payload: &Payload,
-        ring: &Ring,
-        workload: &Workload,
+        context: SplitContext<'_>,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
+        let SplitContext { ring, workload, .. } = context;
         let (signal, body) = self.encode(payload)?;
         let Some(signal) = signal.otlp() else {
             // Profiles stay together, because each shard would repeat much of the dictionary.
@@ -124,7 +150,7 @@ impl ShardFormat for ShardingKeys {
             return Ok(vec![(owner, payload.clone())]);
         };
 
-        let key = self.for_signal(signal);
+        let key = self.with_agreed(context.routing_key).for_signal(signal);
         let mut costs = Vec::new();
         let hash_of = |piece: &[u8]| {
             let ring_key = key.ring_key(piece);
@@ -148,12 +174,13 @@ impl ShardFormat for ShardingKeys {
         Ok(shards.collect())
     }
 
-    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
-        match (series, self.metrics) {
+    fn series_key(&self, series: SeriesIdentity<'_>, context: SplitContext<'_>) -> Option<RingKey> {
+        let key = self.with_agreed(context.routing_key).metrics;
+        match (series, key) {
             (
                 SeriesIdentity::OtlpResource(resource),
                 ShardingKey::Resource | ShardingKey::Service,
-            ) => Some(self.metrics.ring_key(resource)),
+            ) => Some(key.ring_key(resource)),
             _ => None,
         }
     }

@@ -21,11 +21,13 @@
 //! }
 //! ```
 
+mod clustering;
 mod service;
 pub(crate) mod sharding;
 
 use std::sync::Arc;
 
+use clustering::ClusteringBlock;
 use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -39,7 +41,7 @@ use support::{
     ArgumentError,
     blocks::http_server::{GrpcServer, HttpServer},
     push_ingest::PushIngest,
-    sharding::{ClusteringBlock, ShardRouter},
+    sharding::ShardRouter,
     tenant::TenantBlock,
 };
 use tokio_util::sync::CancellationToken;
@@ -151,10 +153,14 @@ impl graph::Component for Component {
         let tenant = self.arguments.tenant.as_ref();
         let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
         let clustering = self.arguments.clustering.as_ref();
-        let router = clustering.filter(|block| block.enabled).and_then(|_| {
+        let router = clustering.filter(|block| block.enabled).and_then(|block| {
+            let is_balancing = self.ctx.services().cluster().workload().is_counting();
+            let shards = SeriesShards {
+                series_by: block.series_by(is_balancing),
+            };
             let intake = Intake::new(&self.ctx);
             let outputs = Arc::new(outputs.clone());
-            ShardRouter::new(SeriesShards, &self.ctx, intake, outputs, [Signal::Metrics])
+            ShardRouter::new(shards, &self.ctx, intake, outputs, [Signal::Metrics])
         });
         let _registration = router.as_ref().map(ShardRouter::register);
         let push_ingest = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;

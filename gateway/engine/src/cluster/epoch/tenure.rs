@@ -150,10 +150,11 @@ fn changes_zones(from: &Ring, to: &Ring) -> bool {
 }
 
 /// Whether keys can move to a member of both rings: only from members that leave, through pins, or
-/// through a change of zones.
+/// through a change of zones or routing keys.
 fn frees_keys(from: &Ring, to: &Ring) -> bool {
     from.pins() != to.pins()
         || changes_zones(from, to)
+        || from.layout().has_other_keys(to.layout())
         || from.members().iter().any(|member| !to.contains(member))
 }
 

@@ -32,6 +32,7 @@ use crate::{
         join::ClusterJoiner,
         metrics::ClusterMetrics,
         roster::Roster,
+        routing::RoutingAnnouncer,
         rpc::{self, PeerClient, PeerServer},
         withdrawal::WithdrawalMonitor,
     },
@@ -164,6 +165,7 @@ impl ClusterNode {
             events: MembershipEvents::default(),
             cluster: cluster.clone(),
             roster: roster.clone(),
+            routing: RoutingAnnouncer::default(),
             views: cluster.views(),
             admission: Mutex::new(admission),
             audits: Mutex::default(),
@@ -199,9 +201,9 @@ impl ClusterNode {
         let (stalls, stall_gate) = StallDetector::with_gate();
         tasks.spawn(handovers.restore(saved, stalls).await);
 
-        if environment.balance_interval.is_zero() {
-            tasks.spawn(balance::remove_cross_zone_pins(shared.clone()));
-        } else {
+        let is_balancing = !environment.balance_interval.is_zero();
+        tasks.spawn(shared.routing.clone().run(cluster.clone(), is_balancing));
+        if is_balancing {
             self.workload = Workload::counting();
             tasks.spawn(balance::run(
                 cluster,
@@ -209,6 +211,8 @@ impl ClusterNode {
                 self.workload.clone(),
                 environment.balance_interval,
             ));
+        } else {
+            tasks.spawn(balance::remove_cross_zone_pins(shared.clone()));
         }
 
         self.node = Some(Arc::new(RunningNode {

@@ -230,8 +230,15 @@ fn series_of_ha_replicas_count_only_on_their_owner() {
 
     let ring = Ring::new(["b".to_owned()]);
     let owned = Arc::new(OwnedKeys::new(Some(("a", &ring))));
-    replicas.reassign(&RingChange { owned, time: 1 });
+    replicas.reassign(&RingChange {
+        owned,
+        time: 1,
+        has_other_keys: false,
+    });
     assert_eq!((replicas.counted, replicas.tracked), (0, 20));
-    assert!(ids.iter().all(|id| replicas.refresh(*id, 7, 2)));
+    assert!(
+        ids.iter()
+            .all(|id| replicas.refresh(*id, 7, || SeriesPlacement::UnknownKey, 2))
+    );
     assert_eq!(replicas.counted, 1);
 }

@@ -7,13 +7,13 @@ use engine::{
     batch::{
         Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal, Signal,
     },
-    cluster::{Ring, RingKey, Workload},
+    cluster::RingKey,
     graph::ComponentError,
     ingest::{AcceptedBatch, Intake},
     tenancy::SeriesIdentity,
 };
 use prost::Message;
-use support::sharding::{ShardFormat, ShardRouter};
+use support::sharding::{ShardFormat, ShardRouter, SplitContext};
 
 /// Assigns each stream to one node, which then delivers all of its entries in order.
 pub(super) struct StreamShards;
@@ -82,8 +82,7 @@ impl ShardFormat for StreamShards {
     fn split(
         &self,
         payload: &Payload,
-        ring: &Ring,
-        workload: &Workload,
+        SplitContext { ring, workload, .. }: SplitContext<'_>,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let mut shards: BTreeMap<usize, Vec<LokiStream>> = BTreeMap::new();
         let mut costs = Vec::new();
@@ -99,7 +98,7 @@ impl ShardFormat for StreamShards {
         Ok(shards.into_iter().map(shard).collect())
     }
 
-    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+    fn series_key(&self, series: SeriesIdentity<'_>, _: SplitContext<'_>) -> Option<RingKey> {
         match series {
             SeriesIdentity::Loki(labels) => Some(stream_key(labels)),
             _ => None,
@@ -194,8 +193,8 @@ mod tests {
     fn split_keeps_each_stream_on_one_node_in_order() {
         let streams = [1, 2].map(|time| (0..30).map(move |pod| pod_stream(pod, time)));
         let request = Payload::Loki(LokiPayload::new(streams.into_iter().flatten().collect()));
-        let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
-        let shards = StreamShards.split(&request, &ring, &Workload::default());
+        let ring = engine::cluster::Ring::new(["a", "b", "c"].map(str::to_owned));
+        let shards = StreamShards.split(&request, SplitContext::new(&ring, &Default::default()));
         let shards = shards.unwrap();
         assert_eq!(shards.len(), 3);
         let mut times: BTreeMap<(Labels, usize), Vec<i64>> = BTreeMap::new();

@@ -221,6 +221,7 @@ impl Component {
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.for_signal(*signal).is_empty());
         let output = Arc::new(KeyedOutput {
+            component: self.ctx.id().clone(),
             keys,
             cluster: self.ctx.services().cluster().clone(),
             output: Arc::new(outputs.clone()),

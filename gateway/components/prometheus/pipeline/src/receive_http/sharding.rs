@@ -1,9 +1,11 @@
-//! Shards remote write requests by series.
+//! Shards remote write requests by target or by series.
+
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use engine::{
     batch::{Payload, PrometheusPayload, Refusal, Signal},
-    cluster::{Ring, RingKey, Workload},
+    cluster::{RingKey, WantedKey},
     graph::ComponentError,
     tenancy::SeriesIdentity,
 };
@@ -11,34 +13,73 @@ use protos::{
     Budget,
     prometheus::{Labels, SeriesIndex, Version, accept_indexed, check_write},
 };
-use support::sharding::ShardFormat;
+use support::sharding::{ShardFormat, SplitContext};
+
+/// Never occurs in UTF-8.
+const SEPARATOR: u8 = 0xff;
 
 /// Assigns each series to one node, which then delivers all of its samples in order.
-pub(crate) struct SeriesShards;
+#[derive(Default)]
+pub(crate) struct SeriesShards {
+    /// The configured labels of the key, sorted.
+    pub(super) series_by: Vec<String>,
+}
 
 impl ShardFormat for SeriesShards {
     fn is_ordered(&self, _: Signal) -> bool {
         true
     }
 
+    fn wanted_key(&self) -> Option<WantedKey> {
+        Some(WantedKey {
+            names: self.series_by.clone(),
+            is_by_target: !self.series_by.is_empty(),
+        })
+    }
+
     fn split(
         &self,
         payload: &Payload,
-        ring: &Ring,
-        _: &Workload,
+        context: SplitContext<'_>,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let request = payload.prometheus()?;
-        let owner_of = |key| ring.owner_index(key).unwrap_or_default();
-        let mut scratch = Vec::new();
-        Ok(request.partition(
-            |labels| owner_of(series_key(labels, &mut scratch)),
-            |family| owner_of(RingKey::from_identity(family.as_bytes())),
-        ))
+        let owner_of = |key| context.ring.owner_index(key).unwrap_or_default();
+        let agreed = context.routing_key.unwrap_or_default();
+        let mut keys = TargetKeys::new(agreed, context);
+        // The load under a new key is measured before that key applies.
+        let is_measuring = self.series_by != agreed && context.workload.is_counting();
+        let mut next_keys = is_measuring.then(|| TargetKeys::new(&self.series_by, context));
+
+        let mut label_bytes = 0;
+        let shards = request.partition(
+            |labels| {
+                label_bytes += labels.encoded().len() as u64;
+                if let Some(next_keys) = &mut next_keys {
+                    next_keys.count_target(labels);
+                }
+                owner_of(keys.ring_key(labels))
+            },
+            // Metadata without samples needs no order, and would make a request reach every node.
+            |family| match agreed {
+                [] => owner_of(RingKey::from_identity(family.as_bytes())),
+                _ => context.local,
+            },
+        );
+
+        let body_bytes = request.body().len() as u64;
+        let targets = [keys].into_iter().chain(next_keys);
+        let targets = targets.flat_map(TargetKeys::into_label_bytes);
+        let costs = targets.map(|(key, bytes)| (key, body_bytes * bytes / label_bytes.max(1)));
+        context.workload.record_targets(costs);
+        Ok(shards)
     }
 
-    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+    fn series_key(&self, series: SeriesIdentity<'_>, context: SplitContext<'_>) -> Option<RingKey> {
         match series {
-            SeriesIdentity::Prometheus(labels) => Some(series_key(labels, &mut Vec::new())),
+            SeriesIdentity::Prometheus(labels) => {
+                let agreed = context.routing_key.unwrap_or_default();
+                Some(TargetKeys::new(agreed, context).ring_key(labels))
+            }
             _ => None,
         }
     }
@@ -65,13 +106,96 @@ impl ShardFormat for SeriesShards {
     }
 }
 
+/// Computes the ring keys of one request's series, and the sizes of its targets.
+struct TargetKeys<'a> {
+    series_by: &'a [String],
+    context: SplitContext<'a>,
+    scratch: Vec<u8>,
+    /// The target of the previous series. The series of a target usually follow each other.
+    last: Option<CountedTarget>,
+    /// For the earlier targets.
+    label_bytes: HashMap<RingKey, u64>,
+}
+
+struct CountedTarget {
+    key: RingKey,
+    is_spread: bool,
+    label_bytes: u64,
+}
+
+impl<'a> TargetKeys<'a> {
+    fn new(series_by: &'a [String], context: SplitContext<'a>) -> Self {
+        Self {
+            series_by,
+            context,
+            scratch: Vec::new(),
+            last: None,
+            label_bytes: HashMap::new(),
+        }
+    }
+
+    fn ring_key(&mut self, labels: Labels<'_>) -> RingKey {
+        match self.count_target(labels) {
+            Some(target) if !target.is_spread => target.key,
+            _ => series_key(labels, &mut self.scratch),
+        }
+    }
+
+    fn count_target(&mut self, labels: Labels<'_>) -> Option<&CountedTarget> {
+        let key = self.target_key(labels)?;
+        if let Some(last) = self.last.take_if(|last| last.key != key) {
+            *self.label_bytes.entry(last.key).or_default() += last.label_bytes;
+        }
+        let target = self.last.get_or_insert_with(|| CountedTarget {
+            key,
+            is_spread: self.context.ring.pins().is_spread(key),
+            label_bytes: 0,
+        });
+        target.label_bytes += labels.encoded().len() as u64;
+        Some(target)
+    }
+
+    /// The key of a series' target. It is part of the protocol between nodes and must not change.
+    ///
+    /// Series without `instance` have none. They come from recording rules and aggregation, and
+    /// would all share a few keys.
+    fn target_key(&mut self, labels: Labels<'_>) -> Option<RingKey> {
+        let last_name = self.series_by.last()?.as_bytes();
+        let identity = &mut self.scratch;
+        identity.clear();
+        // Local tenants share the backend's series, so they must share its owner.
+        let tenant = self.context.tenant.header_value().unwrap_or_default();
+        identity.extend_from_slice(tenant.as_bytes());
+
+        let is_listed = |name: &[u8]| self.series_by.iter().any(|it| it.as_bytes() == name);
+        let mut lacks_instance = is_listed(b"instance");
+        // The receiver has sorted the labels.
+        for (name, value) in labels.iter_bytes() {
+            if !value.is_empty() && is_listed(name) {
+                lacks_instance &= name != b"instance";
+                for text in [name, value] {
+                    identity.push(SEPARATOR);
+                    identity.extend_from_slice(text);
+                }
+                if name == last_name {
+                    break;
+                }
+            }
+        }
+        (!lacks_instance).then(|| RingKey::from_identity(identity))
+    }
+
+    fn into_label_bytes(self) -> impl Iterator<Item = (RingKey, u64)> {
+        let last = self.last.map(|last| (last.key, last.label_bytes));
+        self.label_bytes.into_iter().chain(last)
+    }
+}
+
 /// The ring key of a series. It is part of the protocol between nodes and must not change.
 ///
 /// The series of a classic histogram or summary share a key, so that a downstream component can
 /// still assemble them into one data point.
 fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
-    // Never occurs in UTF-8.
-    const SEPARATOR: u8 = 0xff;
     scratch.clear();
     for (name, mut value) in labels.iter_bytes() {
         match name {
@@ -99,6 +223,7 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
 mod tests {
     use std::collections::BTreeMap;
 
+    use engine::{batch::Tenant, cluster::Ring};
     use protos::prometheus::{self, LabelSet, Metadata, SeriesWriter, Written};
 
     use super::*;
@@ -131,6 +256,38 @@ mod tests {
         assert_ne!(key(&[("__name__", "latency"), ("pod", "b")]), expected);
     }
 
+    fn key_by(series_by: &[&str], ring: &Ring, tenant: &str, pairs: &[(&str, &str)]) -> RingKey {
+        let series_by: Vec<_> = series_by.iter().map(|it| (*it).to_owned()).collect();
+        let tenant = Tenant::new(tenant).unwrap();
+        TargetKeys::new(&series_by, SplitContext::new(ring, &tenant))
+            .ring_key(Labels::new(&encode_labels(pairs)))
+    }
+
+    #[test]
+    fn series_of_a_target_share_a_stable_key_until_it_is_spread() {
+        const TARGET: &[&str] = &["cluster", "instance", "job"];
+        let ring = Ring::new(["a", "b"].map(str::to_owned));
+        let up = [("__name__", "up"), ("instance", "h:80"), ("job", "node")];
+        let replica = [("__name__", "load"), ("__replica__", "1"), up[1], up[2]];
+        let target = RingKey::from_identity(b"t\xffinstance\xffh:80\xffjob\xffnode");
+        assert_eq!(key_by(TARGET, &ring, "t", &up), target);
+        assert_eq!(key_by(TARGET, &ring, "t", &replica), target);
+        assert_ne!(key_by(TARGET, &ring, "other", &up), target);
+
+        let released =
+            |pairs: &[_]| series_key(Labels::new(&encode_labels(pairs)), &mut Vec::new());
+        let rule = [("__name__", "job:load:sum"), ("job", "node")];
+        assert_eq!(key_by(TARGET, &ring, "t", &rule), released(&rule));
+        assert_eq!(key_by(&[], &ring, "t", &up), released(&up));
+        let by_job = |pairs: &[_]| key_by(&["job"], &ring, "t", pairs);
+        assert_eq!(by_job(&rule), by_job(&up));
+
+        let spread = ring
+            .clone()
+            .pinning(&format!("1\n{target}, *").parse().unwrap());
+        assert_eq!(key_by(TARGET, &spread, "t", &up), released(&up));
+    }
+
     #[test]
     fn split_keeps_each_series_on_one_node_with_its_metadata() {
         let mut writer = SeriesWriter::new();
@@ -151,13 +308,14 @@ mod tests {
         let (body, written) = writer.take();
         let request = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
-        let shards = SeriesShards.split(&request, &ring, &Workload::default());
+        let format = SeriesShards::default();
+        let shards = format.split(&request, SplitContext::new(&ring, &Tenant::default()));
 
         let mut total = Written::default();
         let mut samples: BTreeMap<(String, usize), Vec<i64>> = BTreeMap::new();
         for (owner, shard) in shards.unwrap() {
-            let (signal, body) = SeriesShards.encode(&shard).unwrap();
-            let received = SeriesShards.decode(signal, body).unwrap();
+            let (signal, body) = format.encode(&shard).unwrap();
+            let received = format.decode(signal, body).unwrap();
             let received = received.prometheus().unwrap();
             assert_eq!(received, shard.prometheus().unwrap());
             total += received.written();
@@ -180,6 +338,6 @@ mod tests {
         assert_eq!(samples.len(), 30);
         assert!(samples.values().all(|times| *times == [1000, 2000]));
         let truncated = Bytes::from_static(b"\x0a\x05x");
-        SeriesShards.decode(Signal::Metrics, truncated).unwrap_err();
+        format.decode(Signal::Metrics, truncated).unwrap_err();
     }
 }

@@ -48,7 +48,8 @@ pub struct ClusteringBlock {
     /// that received them.
     #[attr(default = ShardingKey::Resource)]
     logs_by: ShardingKey,
-    /// The routing key for data points: `resource` or `service`.
+    /// The routing key for data points: `resource` or `service`. A change takes effect once all nodes
+    /// have it.
     #[attr(default = ShardingKey::Resource)]
     metrics_by: ShardingKey,
     /// The routing key for spans: `trace_id`, `resource`, `service`, or `none` to keep them on the

@@ -96,7 +96,7 @@ impl NodeProcess {
             Arc::new(Component::build(arguments, context("prometheus.aggregate.all")).unwrap());
         let ctx = context("prometheus.receive_http.in");
         let router = ShardRouter::new(
-            SeriesShards,
+            SeriesShards::default(),
             &ctx,
             Intake::new(&ctx),
             aggregator.clone(),

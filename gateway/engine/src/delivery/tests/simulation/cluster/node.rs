@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use protos::prometheus;
-use ring::{Cluster, EncryptedUdp, Key, KeyRing, Ring, RingKey};
+use ring::{Cluster, EncryptedUdp, Key, KeyRing, RingKey};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -30,14 +30,14 @@ use crate::{
     },
     cluster::{
         ClusterNode, DiskProbe, HandlerGuard, JoinListing, MinimumSize, NodeEnvironment,
-        OrderTimeout, Workload,
+        OrderTimeout,
     },
     delivery::{
         DeliverySettings, HandoffInbox, HandoffPurpose, PayloadFamily, QueueSender,
         hand_off_to_peers,
     },
     graph::{ComponentContext, ComponentError},
-    ingest::{Intake, ShardFormat, ShardRouter},
+    ingest::{Intake, RouterRegistration, ShardFormat, ShardRouter, SplitContext},
     services::Services,
     tenancy::SeriesIdentity,
 };
@@ -65,7 +65,7 @@ struct Process {
     node: RunningNode,
     gossip: Arc<Cluster>,
     inbox: HandoffInbox,
-    handlers: Vec<HandlerGuard>,
+    handlers: Option<(RouterRegistration, HandlerGuard)>,
     senders: JoinSet<()>,
     stop_senders: CancellationToken,
 }
@@ -121,7 +121,7 @@ impl SimulatedNode {
         )
         .unwrap();
         let inbox = HandoffInbox::new(&services);
-        let handlers = vec![router.register(), inbox.serve_peers()];
+        let handlers = Some((router.register(), inbox.serve_peers()));
         services.cluster().activate().await;
 
         let node = RunningNode {
@@ -195,7 +195,7 @@ impl SimulatedNode {
 
         process.node.stopping.cancel();
         tokio::join!(services.cluster().leave(), process.inbox.close());
-        process.handlers.clear();
+        process.handlers = None;
         sleep(Duration::from_secs(1)).await;
         process.node.exited.cancel();
         process.stop_senders.cancel();
@@ -265,8 +265,7 @@ impl ShardFormat for SeriesShards {
     fn split(
         &self,
         payload: &Payload,
-        ring: &Ring,
-        _: &Workload,
+        SplitContext { ring, .. }: SplitContext<'_>,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let owner = |name: &str| {
             ring.owner_index(RingKey::from_identity(name.as_bytes()))
@@ -277,7 +276,7 @@ impl ShardFormat for SeriesShards {
             .partition(|labels| owner(labels.get("__name__")), owner))
     }
 
-    fn series_key(&self, series: SeriesIdentity<'_>) -> Option<RingKey> {
+    fn series_key(&self, series: SeriesIdentity<'_>, _: SplitContext<'_>) -> Option<RingKey> {
         match series {
             SeriesIdentity::Prometheus(labels) => {
                 Some(RingKey::from_identity(labels.get("__name__").as_bytes()))
