@@ -13,6 +13,7 @@ mod shutdown;
 pub mod trial;
 mod utilization;
 mod validation;
+mod writer_cpu;
 
 use std::{
     collections::BTreeMap,

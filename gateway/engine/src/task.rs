@@ -8,6 +8,8 @@ use std::any::Any;
 use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
+use crate::telemetry::WorkerClock;
+
 type AnyOutput = Box<dyn Any + Send>;
 
 /// Like [`tokio::spawn`].
@@ -29,7 +31,11 @@ pub async fn run_blocking<T: Send + 'static>(
 }
 
 fn spawn_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
-    tokio::task::spawn_blocking(work)
+    let clock = WorkerClock::current();
+    tokio::task::spawn_blocking(move || match clock {
+        Some(clock) => clock.measure(work),
+        None => work(),
+    })
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! `corten_utilization_ratio`, the metric for autoscaling.
 //!
-//! It ignores the size of queues: a backlog means that a backend is slow or down, and more nodes
-//! would not help.
+//! It counts only CPU time. Queues, and the memory of requests in flight, also grow while a backend,
+//! disk or peer is slow, and more nodes would not help.
 
 use std::{num::NonZeroUsize, sync::atomic::AtomicU64, time::Duration};
 
-use prometheus_client::metrics::gauge::Gauge;
+use engine::telemetry::WorkerClocks;
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::time::{Instant, sleep};
 
-use super::{App, process::cpu_seconds};
+use super::{App, process::cpu_seconds, writer_cpu::WriterClock};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -20,19 +21,28 @@ impl App {
     pub async fn measure_utilization(&self) {
         let gauge = self.services.metrics().single(
             "corten_utilization_ratio",
-            "Used fraction of the available CPUs or of the memory budget, whichever is larger, averaged over about 30 seconds",
+            "Used fraction of the available CPUs, or of one CPU by the WAL writer or the busiest stateful worker, whichever is largest, averaged over about 30 seconds",
             Gauge::<f64, AtomicU64>::default,
         );
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get) as f64;
-        let budget = self.services.memory();
+        let writer_total = self.services.metrics().single(
+            "corten_wal_writer_cpu_seconds",
+            "CPU time used by the thread that writes the WAL",
+            Counter::<f64, AtomicU64>::default,
+        );
+        let mut writer_clock = WriterClock::default();
+        let workers = self.services.shared_state::<WorkerClocks>();
         loop {
             let start = Instant::now();
             let used = cpu_seconds();
             sleep(SAMPLE_INTERVAL).await;
             let seconds = start.elapsed().as_secs_f64();
-            let cpu = (cpu_seconds() - used) / seconds / cpus;
-            let memory = budget.used() as f64 / budget.limit().max(1) as f64;
-            gauge.set(moving_average(gauge.get(), cpu.max(memory), seconds));
+            let writer = writer_clock.take();
+            writer_total.inc_by(writer.as_secs_f64());
+            let per_cpu = (cpu_seconds() - used) / cpus;
+            let serial = writer.max(workers.take_busiest()).as_secs_f64();
+            let sample = per_cpu.max(serial) / seconds;
+            gauge.set(moving_average(gauge.get(), sample, seconds));
         }
     }
 }

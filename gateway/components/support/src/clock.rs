@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+pub use engine::telemetry::thread_cpu_time;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -89,12 +90,6 @@ fn observe_steps<T>(read: impl FnOnce(&ClockSteps) -> T) -> T {
     let steps = steps.get_or_insert_with(|| ClockSteps::new(reading));
     steps.observe(reading);
     read(steps)
-}
-
-/// The CPU time of the calling thread. Unlike elapsed time, it excludes throttling by a CPU limit.
-pub fn thread_cpu_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    Duration::try_from(time).unwrap_or_default()
 }
 
 /// Parses an RFC 3339 timestamp into Unix nanoseconds.

@@ -141,7 +141,8 @@ impl graph::Component for Component {
         }
 
         let workers = self.queues.backlog.run(stop, |key, queue, idle| {
-            Box::pin(TenantWorker::run(aggregator.clone(), key, queue, idle))
+            let worker = TenantWorker::run(aggregator.clone(), key, queue, idle);
+            engine::telemetry::measure_worker(&self.ctx, worker)
         });
         let Some(transfer) = &self.transfer else {
             aggregator.presence.resume_alone(aggregator.presence.now());

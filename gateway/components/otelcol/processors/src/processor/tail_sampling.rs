@@ -289,6 +289,8 @@ impl graph::Component for Component {
                     .await
             }
         };
+        let work =
+            |key, queue, stop| engine::telemetry::measure_worker(&self.ctx, work(key, queue, stop));
         let workers = self.common.backlog.queues.run(stop, work);
         let failovers = || {
             self.common
