@@ -5,8 +5,10 @@ use std::{fmt, sync::Arc};
 use ring::RingKey;
 
 use super::{
-    SeriesIdentity, TenantPolicy, TenantRegistry, limiter::TenantLimiter, series::SeriesAdmission,
-    series_keys, series_set::SeriesPlacement,
+    SeriesIdentity, TenantPolicy, TenantRegistry,
+    series::{ActiveSeries, SeriesAdmission},
+    series_keys,
+    series_set::SeriesPlacement,
 };
 use crate::batch::{
     Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites, Tenant,
@@ -72,9 +74,7 @@ impl TenantGuard {
         let has_series =
             matches!(batch.payload, Payload::Loki(_)) || batch.signal() == Signal::Metrics;
         let excess = if has_series {
-            tenants.with_limiter(&policy, &tenant, |limiter| {
-                self.find_excess_series(&policy, limiter, &batch)
-            })?
+            self.find_excess_series(&policy, &batch)?
         } else {
             None
         };
@@ -126,40 +126,63 @@ impl TenantGuard {
         }
     }
 
+    /// Calls `action` under the tenant's lock, with the series or streams that a batch counts towards.
+    fn with_active<T>(
+        &self,
+        policy: &Arc<TenantPolicy>,
+        batch: &Batch,
+        action: impl FnOnce(&mut ActiveSeries) -> T,
+    ) -> T {
+        let tenant = &batch.context.tenant;
+        self.tenants.with_limiter(policy, tenant, |limiter| {
+            let active = match &batch.payload {
+                Payload::Loki(_) => &mut limiter.streams,
+                _ => &mut limiter.series,
+            };
+            if active.limit.is_some() || policy.counts_series {
+                active.only_observes = policy.only_observes;
+                active.is_sharded |= self.series_key.is_some();
+            }
+            action(active)
+        })
+    }
+
     /// Marks the series of a batch as active. If some exceed the limit, returns which ones to keep
     /// and the error for the others.
     fn find_excess_series(
         &self,
-        policy: &TenantPolicy,
-        limiter: &mut TenantLimiter,
+        policy: &Arc<TenantPolicy>,
         batch: &Batch,
     ) -> Result<Option<(Vec<bool>, Refusal)>, Refusal> {
-        let (name, active) = match &batch.payload {
-            Payload::Loki(_) => ("active_streams", &mut limiter.streams),
-            _ => ("active_series", &mut limiter.series),
-        };
-        if active.limit.is_none() && !policy.counts_series {
+        let (limit, ha_labels) = self.with_active(policy, batch, |active| {
+            (active.limit, active.ha_labels().cloned())
+        });
+        if limit.is_none() && !policy.counts_series {
             return Ok(None);
         }
-        active.only_observes = policy.only_observes;
-        active.is_sharded |= self.series_key.is_some();
-        let now = self.tenants.now();
-        let ha_labels = active.ha_labels().cloned();
+
+        let mut admitted = Vec::new();
         let mut is_out_of_memory = false;
+        series_keys::hash_in_chunks(&batch.payload, ha_labels.as_ref(), |chunk| {
+            self.with_active(policy, batch, |active| {
+                let now = self.tenants.now();
+                for series in chunk {
+                    let placement = || self.placement_of(series.identity, batch);
+                    let admission = series.with_labels(|labels| {
+                        active.admit(series.hash, series.replica, labels, placement, now)
+                    });
+                    is_out_of_memory |= admission == SeriesAdmission::OutOfMemory;
+                    admitted.push(admission == SeriesAdmission::Accepted);
+                }
+            });
+        })?;
 
-        let admitted = series_keys::classify(
-            &batch.payload,
-            ha_labels.as_ref(),
-            |hash, replica, identity, labels| {
-                let placement = || self.placement_of(identity, batch);
-                let admission = active.admit(hash, replica, labels, placement, now);
-                is_out_of_memory |= admission == SeriesAdmission::OutOfMemory;
-                admission == SeriesAdmission::Accepted
-            },
-        )?;
-
-        let Some(limit) = active.limit.filter(|_| admitted.contains(&false)) else {
+        let Some(limit) = limit.filter(|_| admitted.contains(&false)) else {
             return Ok(None);
+        };
+        let name = match &batch.payload {
+            Payload::Loki(_) => "active_streams",
+            _ => "active_series",
         };
         let tenant = &batch.context.tenant;
         if is_out_of_memory && !self.is_generated {
@@ -177,8 +200,10 @@ impl TenantGuard {
             });
         }
 
-        let cause = active.growing_label();
-        let cause = cause.map(|label| format!("; the label with the most new values is {label:?}"));
+        let cause = self.with_active(policy, batch, |active| {
+            let label = active.growing_label()?;
+            Some(format!("; the label with the most new values is {label:?}"))
+        });
         let message = format!(
             "tenant \"{tenant}\" has reached its limit {name} = {limit}, so new ones are \
              rejected{}",
