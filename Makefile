@@ -51,6 +51,7 @@ KUBERNETES := $(TOOLS)/kubernetes
 RECENT_COMMITS := 60d7fa5b bbe24c16 de656648 99e5d7c05
 EARLY_COMMITS := 681dae0 1abed3ef
 OLD_COMMITS := $(EARLY_COMMITS) $(RECENT_COMMITS)
+PROMETHEUS_MODULE := github.com/prometheus/prometheus
 # Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
 PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 
@@ -311,6 +312,13 @@ upgrade: tested $(if $(OLD),,tools)
 	$(TOOLS)/$@/bin/pip install --quiet confluent-kafka==2.16.2
 	PYTHONPATH=$(E2E):$(E2E)/prometheus $(TOOLS)/$@/bin/python -B $(E2E)/upgrade/compressed.py $(TESTED) \
 	  $(or $(lastword $(OLD)),$(TOOLS)/corten-$(lastword $(RECENT_COMMITS)))
+
+remote-write-upgrade: tested $(if $(OLD),,tools)
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
+	$(if $(PROMETHEUS3),,cd $(E2E)/prometheus/server && go mod download $(PROMETHEUS_MODULE) && GOWORK=off go build \
+	  -C "$$(go list -m -f '{{.Dir}}' $(PROMETHEUS_MODULE))" -o $(TOOLS)/prometheus3-full ./cmd/prometheus)
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/remote_write.py $(TESTED) \
+	  $(lastword $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))) $(or $(PROMETHEUS3),$(TOOLS)/prometheus3-full)
 
 zones: tested $(if $(OLD),,tools)
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))

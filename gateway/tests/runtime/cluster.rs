@@ -10,6 +10,7 @@ mod nodes;
 mod otlp;
 mod push;
 mod quorum;
+mod routing;
 mod scraping;
 mod state;
 mod targets;

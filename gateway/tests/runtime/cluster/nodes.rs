@@ -49,6 +49,11 @@ impl TestCluster {
         }
     }
 
+    /// Replaces the configuration for the nodes that reload or start from now on.
+    pub(crate) fn set_configuration(&self, configuration: &str) {
+        std::fs::write(self.directory.path().join("config.alloy"), configuration).unwrap();
+    }
+
     /// Routes gossip through proxies that can partition the network.
     pub(crate) async fn with_net(&mut self) -> ProxyNetwork {
         let net = ProxyNetwork::between(self.addresses.clone()).await;
