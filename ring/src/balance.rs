@@ -122,7 +122,10 @@ impl Pins {
 
         if owners.len() > PINS_MAX {
             // Unpin keys that are no longer heavy.
-            owners.retain(|key, owner| owner == SPREAD || table.costs.contains_key(key));
+            let has_traffic = |key: &RingKey| spreadable.is_empty() || spreadable.contains_key(key);
+            owners.retain(|key, owner| {
+                table.costs.contains_key(key) || (owner == SPREAD && has_traffic(key))
+            });
         }
         let pins = Self {
             version: ring.pins().version + 1,

@@ -58,7 +58,7 @@ pub(super) async fn run(
         };
         // The ring does not use the keys that are only being measured, so moving them has no effect.
         let no_costs = KeyCosts::new();
-        let movable = if pending_keys.is_empty() {
+        let movable = if routing.is_settled() {
             &costs
         } else {
             &no_costs

@@ -89,6 +89,13 @@ impl RoutingReports {
         changes.collect()
     }
 
+    /// Whether every member wants the agreed keys, and so measures no others.
+    pub(super) fn is_settled(&self) -> bool {
+        let agreed = self.agreed().unwrap_or_default();
+        let mut wanted = self.reports.iter().flat_map(|(_, it)| &it.wanted);
+        wanted.all(|(component, key)| agreed.get(component) == Some(&key.names))
+    }
+
     fn wanted(&self, component: &str) -> impl Iterator<Item = &WantedKey> {
         let reports = self.reports.iter();
         reports.filter_map(move |(_, report)| report.wanted.get(component))
@@ -296,7 +303,9 @@ mod tests {
 
         cluster.reload("a", "service");
         assert_eq!(cluster.settle().unwrap(), "resource");
+        assert!(!cluster.is_settled());
         cluster.start("a", "-");
+        assert!(cluster.is_settled());
         assert_eq!(cluster.settle().unwrap(), "resource");
         cluster.reload("a", "service");
         assert_eq!(cluster.settle().unwrap(), "resource");

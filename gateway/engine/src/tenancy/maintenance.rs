@@ -69,7 +69,7 @@ impl TenantRegistry {
         for (_, state) in &states {
             if let Some(limiter) = &mut state.lock().limiter {
                 limiter.series.reassign(&moves.change);
-                limiter.streams.reassign(&moves.change);
+                limiter.streams.reassign(&moves.change.of_fixed_keys());
             }
             tokio::task::yield_now().await;
         }

@@ -56,6 +56,17 @@ pub(super) struct RingChange {
     pub(super) has_other_keys: bool,
 }
 
+impl RingChange {
+    /// The same change for log streams, whose keys never change.
+    pub(super) fn of_fixed_keys(&self) -> Self {
+        Self {
+            owned: self.owned.clone(),
+            time: self.time,
+            has_other_keys: false,
+        }
+    }
+}
+
 /// This node's view of the ring and of its peers' series, from one round to the next.
 #[derive(Debug, Default)]
 pub(super) struct SeriesMoves {
