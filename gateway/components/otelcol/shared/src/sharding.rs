@@ -284,7 +284,7 @@ mod tests {
             ],
         };
         let body = Bytes::from(request.encode_to_vec());
-        let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
+        let ring = ring::Ring::new(["a", "b", "c"].map(str::to_owned));
         let key = ShardingKey::TraceId;
         let parts = protos::split(Signal::Traces, &body, key.grain(), |piece| {
             ring.owner_index(key.ring_key(piece)).unwrap() as u64

@@ -14,7 +14,7 @@ const SERIES_BY_BYTES_MAX: usize = 512;
 /// How series are distributed across the cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct ClusteringBlock {
+pub(super) struct ClusteringBlock {
     /// Whether to forward series to the node that owns them. Has no effect without a cluster.
     #[attr]
     pub(super) enabled: bool,

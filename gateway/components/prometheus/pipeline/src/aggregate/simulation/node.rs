@@ -4,10 +4,10 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use engine::{
     batch::{Codec, MemoryBudget, Signal},
-    cluster::{ClusterNode, HandlerGuard, JoinListing, MinimumSize, NodeEnvironment},
+    cluster::{ClusterNode, JoinListing, MinimumSize, NodeEnvironment},
     delivery::{DeliverySettings, PayloadFamily, QueueSender, QueueSettings, RetryPolicy},
     graph::{Component as _, ComponentContext},
-    ingest::{Intake, ShardRouter},
+    ingest::{Intake, RouterRegistration, ShardRouter},
     services::Services,
     telemetry::LogHandle,
 };
@@ -62,7 +62,7 @@ pub(super) struct NodeProcess {
     gossip: Arc<Cluster>,
     exporter: ComponentContext,
     components: JoinSet<()>,
-    _handler: HandlerGuard,
+    _handler: RouterRegistration,
 }
 
 impl NodeProcess {
