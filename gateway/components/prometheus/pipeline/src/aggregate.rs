@@ -27,7 +27,6 @@ mod continuity;
 mod input;
 mod journal;
 mod metrics;
-mod outbox;
 mod placement;
 mod presence;
 mod rejoin;
@@ -49,7 +48,7 @@ use engine::{
     cluster::StateTransfer,
     graph::{self, ComponentContext, ComponentError, Fanout},
 };
-use support::clock;
+use support::{clock, outbox::CALL_INTERVAL};
 use tokio_util::sync::CancellationToken;
 
 pub use self::arguments::Arguments;
@@ -98,9 +97,14 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let services = ctx.services();
         let is_clustered = arguments.is_clustered() && services.cluster().is_clustered();
+        let mut timing = arguments.timing();
+        if is_clustered {
+            // A sample that reached the cluster in time must not become late in an outbox.
+            timing.delay += CALL_INTERVAL.as_millis() as i64;
+        }
         Ok(Self {
             rules: arguments.compile_rules()?,
-            timing: arguments.timing(),
+            timing,
             state: ctx.reload_state(),
             queues: Arc::new(EntryQueues::new(&ctx)),
             outputs: fanout(&arguments.forward_to).for_component(&ctx),

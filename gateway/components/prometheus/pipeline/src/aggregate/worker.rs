@@ -10,13 +10,16 @@ use std::{
 
 use aggregate::{Arrival, SampleCounts, partition};
 use engine::{
-    batch::{QueueKey, Refusal},
+    batch::{QueueKey, Refusal, RequestMetadata},
     delivery::body_of,
     graph::ComponentError,
     ledger::AGGREGATED,
 };
 use protos::StateCharge;
-use support::clock;
+use support::{
+    clock,
+    outbox::{Outbox, Shard},
+};
 use tokio::{
     sync::Notify,
     task::yield_now,
@@ -27,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Aggregator, TICK,
     metrics::GaugeShare,
-    outbox::{Outbox, Shard},
     placement::{Placement, ring_key},
     store::GroupStore,
 };
@@ -109,7 +111,7 @@ impl TenantWorker {
             reader: queue.reader()?,
             next_entry: None,
             unacked: BTreeMap::new(),
-            outbox: Outbox::new(&component.ctx, &key.tenant),
+            outbox: Outbox::new(&component.ctx, &key),
             replay_time: 0,
             ring: None,
             next_tick: Instant::now(),
@@ -158,7 +160,7 @@ impl TenantWorker {
                 for shard in shards? {
                     let record = self.unacked.entry(shard.sequence).or_default();
                     record.shards_in_outbox -= 1;
-                    record.forwarded += shard.entries.items;
+                    record.forwarded += shard.items;
                 }
             }
             entry = self.reader.next(), if self.next_entry.is_none() => self.next_entry = Some(entry?),
@@ -198,11 +200,11 @@ impl TenantWorker {
                 .entry(shard.sequence)
                 .or_default()
                 .shards_in_outbox -= 1;
-            self.route(shard.sequence, &shard.entries.body, &mut store, &placement);
+            self.route(shard.sequence, &shard.body, &mut store, &placement);
         }
 
         self.read_ready(&mut store, &placement).await?;
-        self.outbox.send();
+        self.outbox.send(|_| RequestMetadata::default());
         if Instant::now() >= self.next_tick {
             self.tick(&mut store, &placement).await?;
         }
@@ -296,7 +298,9 @@ impl TenantWorker {
                     Shard {
                         sequence,
                         ring: placement.fingerprint(),
-                        entries,
+                        items: entries.items,
+                        body: entries.body.into(),
+                        queued_at: Instant::now(),
                     },
                 );
             }

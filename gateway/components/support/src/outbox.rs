@@ -1,0 +1,240 @@
+//! Sends data from a component's WAL queue to the nodes that own it, without one member delaying
+//! the others. The data stays in the WAL until its owner has stored it.
+//!
+//! Each call costs its recipient an fsync, so a member is called once a second, or when a MiB waits.
+
+mod member_queue;
+
+use std::{collections::HashMap, time::Duration};
+
+use bytes::Bytes;
+use engine::{
+    batch::{QueueKey, RequestMetadata, Signal},
+    cluster::{PeerError, PeerRequest},
+    graph::ComponentContext,
+};
+use futures::future::join_all;
+use protos::StateCharge;
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::{Instant, sleep_until},
+};
+
+use self::member_queue::MemberQueue;
+
+/// The time between two calls to a member, and so the longest wait of a shard while it keeps up.
+pub const CALL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The size at which an outbox is full.
+const BYTES_MAX: usize = 32 << 20;
+
+/// A member's failures are logged at multiples of this. Fewer are normal during its reload.
+const FAILURES_PER_WARNING: u32 = 40;
+
+/// The part of one WAL record that belongs to one member.
+#[derive(Debug)]
+pub struct Shard {
+    /// The record's position in its queue.
+    pub sequence: u64,
+    /// The fingerprint of the ring that assigned it.
+    pub ring: u64,
+    /// The number of samples or spans.
+    pub items: u64,
+    /// An encoded request, which can be concatenated with others.
+    pub body: Bytes,
+    /// When it first entered the outbox.
+    pub queued_at: Instant,
+}
+
+/// The shards of one tenant. Metrics reach each member in order.
+pub struct Outbox {
+    ctx: ComponentContext,
+    key: QueueKey,
+    members: HashMap<String, MemberQueue>,
+    /// Each returns its member, and the error of each request.
+    calls: JoinSet<(String, Vec<Option<PeerError>>)>,
+    /// When the next call is due, as of the last [`Outbox::send`].
+    wake_at: Option<Instant>,
+    is_flushing: bool,
+    bytes: usize,
+    charge: StateCharge,
+}
+
+impl Outbox {
+    /// Creates the outbox for the queue `key` of a component.
+    pub fn new(ctx: &ComponentContext, key: &QueueKey) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            key: key.clone(),
+            members: HashMap::new(),
+            calls: JoinSet::new(),
+            wake_at: None,
+            is_flushing: false,
+            bytes: 0,
+            charge: ctx.state_charge(&key.tenant),
+        }
+    }
+
+    /// Whether no shard is waiting or in flight.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// Whether another record may be added. This also updates the memory that the outbox is charged.
+    pub fn has_capacity(&mut self) -> bool {
+        if self.is_empty() {
+            self.charge.set(0);
+        }
+        self.bytes < BYTES_MAX && self.charge.resize(self.bytes)
+    }
+
+    /// Queues a shard for a member.
+    pub fn push(&mut self, member: &str, shard: Shard) {
+        self.bytes += shard.body.len();
+        if let Some(queue) = self.members.get_mut(member) {
+            return queue.push(shard);
+        }
+        let mut queue = MemberQueue::new(Instant::now());
+        queue.push(shard);
+        self.members.insert(member.to_owned(), queue);
+    }
+
+    /// Removes the shards that must be routed again, because the ring has changed.
+    pub fn take_outdated(&mut self, ring: u64) -> Vec<Shard> {
+        let is_ordered = self.key.signal == Signal::Metrics;
+        let mut shards = Vec::new();
+        for queue in self.members.values_mut() {
+            let is_outdated = queue.oldest().is_some_and(|shard| shard.ring != ring);
+            if is_outdated && !(is_ordered && queue.is_calling()) {
+                shards.extend(queue.take_while(|_| true));
+            }
+        }
+        shards.sort_by_key(|shard| shard.sequence);
+        self.release(shards)
+    }
+
+    /// Removes the shards that were queued at least `age` ago, and are not in flight.
+    pub fn take_expired(&mut self, age: Duration) -> Vec<Shard> {
+        let now = Instant::now();
+        let queues = self.members.values_mut();
+        let shards = queues
+            .flat_map(|queue| queue.take_while(|shard| now - shard.queued_at >= age))
+            .collect();
+        self.release(shards)
+    }
+
+    /// If the outbox is full, removes the waiting shards of the member that has the most. A member
+    /// that keeps up is spared, because a backlog can be read faster than it is sent.
+    pub fn take_overflow(&mut self) -> Vec<Shard> {
+        if self.has_capacity() {
+            return Vec::new();
+        }
+        let is_behind = |shard: &Shard| shard.queued_at.elapsed() >= CALL_INTERVAL;
+        let queues = self.members.values_mut();
+        let shards = queues
+            .max_by_key(|queue| queue.waiting_bytes())
+            .filter(|queue| queue.oldest().is_some_and(is_behind))
+            .map(|queue| queue.take_while(|_| true))
+            .unwrap_or_default();
+        self.release(shards)
+    }
+
+    /// Stops waiting between calls, because the component is about to stop.
+    pub fn begin_flush(&mut self) {
+        self.is_flushing = true;
+    }
+
+    /// Starts the calls that are due. Shards with equal metadata share a request.
+    pub fn send(&mut self, metadata_of: impl Fn(&Shard) -> RequestMetadata) {
+        let is_urgent = self.is_flushing
+            || self.ctx.services().shutdown().is_draining()
+            || !self.has_capacity();
+        let now = Instant::now();
+        self.members.retain(|_, queue| !queue.is_unused(now));
+
+        for (member, queue) in &mut self.members {
+            if !queue.is_due(now, is_urgent) {
+                continue;
+            }
+            let request = |(metadata, body): (RequestMetadata, Bytes)| PeerRequest {
+                component: self.ctx.id().to_string(),
+                signal: self.key.signal,
+                tenant: self.key.tenant.clone(),
+                metadata,
+                client: None,
+                ring: None,
+                otlp: None,
+                body,
+            };
+            let requests = queue.start_call(now, &metadata_of).into_iter();
+            let requests: Vec<_> = requests.map(request).collect();
+
+            let cluster = self.ctx.services().cluster().clone();
+            let member = member.clone();
+            self.calls.spawn(async move {
+                let mut sends = Vec::new();
+                for request in requests {
+                    sends.push(cluster.send(&member, request));
+                }
+                let results = join_all(sends).await;
+                (member, results.into_iter().map(Result::err).collect())
+            });
+        }
+        self.wake_at = self.members.values().filter_map(MemberQueue::due_at).min();
+    }
+
+    /// Waits until a call ends or another is due, and returns the shards that were delivered. Call
+    /// [`Outbox::send`] afterwards. Cancel-safe.
+    ///
+    /// # Errors
+    /// If a call has panicked.
+    pub async fn next_delivered(&mut self) -> Result<Vec<Shard>, JoinError> {
+        let wake_at = self.wake_at;
+        let due = async move {
+            match wake_at {
+                Some(time) => sleep_until(time).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(finished) = self.calls.join_next() => {
+                let (member, errors) = finished?;
+                Ok(self.end_call(&member, &errors))
+            }
+            () = due => {
+                self.wake_at = None;
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn end_call(&mut self, member: &str, errors: &[Option<PeerError>]) -> Vec<Shard> {
+        let Some(queue) = self.members.get_mut(member) else {
+            return Vec::new();
+        };
+        let delivered = queue.end_call(Instant::now(), |request| errors[request].is_none());
+
+        let outage_log = self.ctx.services().outage_log();
+        if let Some(error) = errors.iter().flatten().next()
+            && queue.failures().is_multiple_of(FAILURES_PER_WARNING)
+            && outage_log.admits_key("forward", self.ctx.id(), &self.key)
+        {
+            let cause: &str = match error {
+                PeerError::Refused(refusal) => &refusal.message,
+                PeerError::Unreachable(reason) => reason,
+            };
+            let QueueKey { signal, tenant } = &self.key;
+            tracing::warn!(component = %self.ctx.id(), %tenant, member, "failed to forward {signal} to their owner; will retry: {cause}");
+        }
+        self.release(delivered)
+    }
+
+    fn release(&mut self, shards: Vec<Shard>) -> Vec<Shard> {
+        self.bytes -= shards.iter().map(|shard| shard.body.len()).sum::<usize>();
+        shards
+    }
+}
+
+#[cfg(test)]
+mod tests;
