@@ -2,7 +2,10 @@
 
 use std::collections::HashSet;
 
-use syntax::{Diagnostic, ast::Block};
+use syntax::{
+    Diagnostic,
+    ast::{Block, Expr},
+};
 
 use super::{
     plan::{BlockKind, PlannedNode},
@@ -10,10 +13,8 @@ use super::{
     tenant_flow::{NodesById, used_components},
 };
 
-const WHOLE_TRACE_COMPONENTS: [&str; 2] = [
-    "otelcol.connector.servicegraph",
-    "otelcol.processor.tail_sampling",
-];
+const SAMPLER: &str = "otelcol.processor.tail_sampling";
+const WHOLE_TRACE_COMPONENTS: [&str; 2] = ["otelcol.connector.servicegraph", SAMPLER];
 
 /// Returns a hint for each receiver that has no use for the default of `traces_by`. An explicit
 /// value gets none, because a component in another process may need it.
@@ -57,7 +58,7 @@ fn may_need_whole_traces(receiver: &PlannedNode, nodes: &NodesById<'_>) -> bool 
     let mut visited = HashSet::new();
     let mut pending = vec![receiver];
     while let Some(node) = pending.pop() {
-        if !visited.insert(&node.id) {
+        if !visited.insert(&node.id) || is_clustered_sampler(node) {
             continue;
         }
         if WHOLE_TRACE_COMPONENTS.contains(&node.name().as_str()) || has_unknown_output(node, nodes)
@@ -67,6 +68,17 @@ fn may_need_whole_traces(receiver: &PlannedNode, nodes: &NodesById<'_>) -> bool 
         pending.extend(used_components(node, nodes));
     }
     false
+}
+
+/// Such a sampler brings the spans of a trace together itself, also for the components after it.
+fn is_clustered_sampler(node: &PlannedNode) -> bool {
+    let blocks = node.block.body.blocks();
+    node.name() == SAMPLER
+        && blocks
+            .filter(|block| block.name.dotted() == "clustering")
+            .flat_map(|block| block.body.attributes())
+            .filter(|attribute| attribute.name.text == "enabled")
+            .any(|enabled| matches!(&enabled.value, Expr::Literal(value) if value.text == "true"))
 }
 
 /// Whether a node uses a module that validation cannot read, or an argument of a custom component
@@ -94,11 +106,12 @@ fn has_unknown_output(node: &PlannedNode, nodes: &NodesById<'_>) -> bool {
 fn routing_hint(receiver: &PlannedNode) -> Diagnostic {
     let message = format!(
         "{} splits requests between cluster nodes by trace ID, but no component after it needs whole \
-         traces",
+         traces from it; each request waits for an fsync on every node that owns one of its traces",
         receiver.id
     );
     Diagnostic::warning(&receiver.source, receiver.block.header(), message).with_note(
         "help: to save CPU and traffic, set traces_by = \"none\" in the clustering block, or \
-         \"resource\" if retries must be deduplicated; set \"trace_id\" to keep this routing",
+         \"resource\" if retries must be deduplicated; a tail sampler with clustering routes spans \
+         itself, without delaying requests; set \"trace_id\" to keep this routing",
     )
 }

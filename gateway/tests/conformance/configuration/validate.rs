@@ -536,6 +536,14 @@ fn routing_by_trace_id_gets_a_hint_unless_whole_traces_may_be_needed() {
             }
             export "input" { value = otelcol.processor.tail_sampling.all.input }
         }
+        otelcol.processor.tail_sampling "clustered" {
+            policy {
+                name = "all"
+                type = "always_sample"
+            }
+            clustering { enabled = true }
+            output { traces = [otelcol.processor.batch.to_graph.input] }
+        }
         sampler "local" { next = [otelcol.exporter.otlphttp.out.input] }
         import.http "library" { url = "http://127.0.0.1:1/library.alloy" }
         library.pipeline "unread" { }
@@ -562,6 +570,16 @@ fn routing_by_trace_id_gets_a_hint_unless_whole_traces_may_be_needed() {
             false,
         ),
         (enabled, "traces = [sampler.local.input]", false),
+        (
+            enabled,
+            "traces = [otelcol.processor.tail_sampling.clustered.input]",
+            true,
+        ),
+        (
+            enabled,
+            "traces = [otelcol.processor.tail_sampling.clustered.input, otelcol.processor.batch.to_graph.input]",
+            false,
+        ),
         (enabled, "traces = [library.pipeline.unread.input]", false),
     ] {
         let receiver = format!(
