@@ -10,6 +10,7 @@ mod dedup;
 mod intake;
 mod minority;
 mod router;
+mod routing_counters;
 mod split_context;
 
 pub use backlog::InputBacklog;
@@ -17,4 +18,5 @@ pub(crate) use backlog::remove_worker_state;
 pub use dedup::REQUEST_ID_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{RouterRegistration, ShardFormat, ShardRouter};
+pub use routing_counters::RoutingCounters;
 pub use split_context::SplitContext;

@@ -7,11 +7,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use prometheus_client::metrics::{counter::Counter, family::Family};
-use tokio::{sync::watch, task::yield_now, time::timeout};
+use tokio::{task::yield_now, time::timeout};
 
 use super::{
-    AcceptedBatch, Intake, SplitContext,
+    AcceptedBatch, Intake, RoutingCounters, SplitContext,
     minority::{MinorityGuard, minority_refusal},
 };
 use crate::{
@@ -97,8 +96,7 @@ pub struct ShardRouter {
     signals: Arc<[Signal]>,
     /// `None` unless metrics are routed.
     wanted_key: Option<Arc<WantedKey>>,
-    forwarded: Counter,
-    failovers: Counter,
+    counters: RoutingCounters,
 }
 
 /// Keeps a router reachable for peers, and its routing key announced.
@@ -148,16 +146,7 @@ impl ShardRouter {
             consumer,
             signals,
             wanted_key: wanted_key.map(Arc::new),
-            forwarded: component_counter(
-                ctx,
-                "corten_cluster_forwarded_items",
-                "Number of items forwarded to the nodes that own them",
-            ),
-            failovers: component_counter(
-                ctx,
-                "corten_cluster_failover_items",
-                "Number of items stored on this node because their owner was unavailable",
-            ),
+            counters: RoutingCounters::new(ctx),
         })
     }
 
@@ -169,24 +158,6 @@ impl ShardRouter {
             _handler: self.cluster.register_handler(&self.component, handler),
             _announcement: self.wanted_key.as_deref().and_then(announce),
         }
-    }
-
-    /// Subscribes to changes of ownership.
-    pub fn owners(&self) -> watch::Receiver<Arc<OwnershipSnapshot>> {
-        self.cluster.owners()
-    }
-
-    /// Number of items stored on this node because their owner was unavailable.
-    pub fn failover_items(&self) -> u64 {
-        self.failovers.get()
-    }
-
-    /// Sends a batch that was stored on this node to `member`, its new owner.
-    ///
-    /// # Errors
-    /// If the member did not confirm that the batch is durable.
-    pub async fn send_to_new_owner(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
-        self.send(member, batch, None).await.map(drop)
     }
 
     /// Routes a request to the owners of its shards, and returns once all of them are durable.
@@ -389,7 +360,7 @@ impl ShardRouter {
     ) -> Result<AcceptedBatch, Refusal> {
         let mut owners = self.cluster.owners();
         owners.mark_unchanged();
-        let failure = match self.send(owner, &shard, Some(fingerprint)).await {
+        let failure = match self.send(owner, &shard, fingerprint).await {
             Ok(accepted) => return Ok(accepted),
             Err(failure) => failure,
         };
@@ -424,7 +395,7 @@ impl ShardRouter {
             if successor == owner && matches!(failure, PeerError::Unreachable(_)) {
                 return self.handle_failure(owner, shard, failure.clone()).await;
             }
-            match self.send(successor, &shard, Some(fingerprint)).await {
+            match self.send(successor, &shard, fingerprint).await {
                 Ok(accepted) => Ok(accepted),
                 Err(failure) => self.handle_failure(successor, shard, failure).await,
             }
@@ -459,7 +430,7 @@ impl ShardRouter {
             || (lacks_component && self.cluster.runs_other_configuration(owner));
         if refusal.is_retryable() && may_fail_over {
             let accepted = self.store(shard).await?;
-            self.failovers.inc_by(items);
+            self.counters.failovers.inc_by(items);
             return Ok(accepted);
         }
 
@@ -473,7 +444,7 @@ impl ShardRouter {
         &self,
         member: &str,
         batch: &Batch,
-        ring: Option<u64>,
+        ring: u64,
     ) -> Result<AcceptedBatch, PeerError> {
         let (signal, body) = self
             .format
@@ -489,12 +460,12 @@ impl ShardRouter {
             tenant: batch.context.tenant.clone(),
             metadata: batch.context.metadata.clone(),
             client: batch.context.client,
-            ring: ring.filter(|_| signal == Signal::Metrics),
+            ring: (signal == Signal::Metrics).then_some(ring),
             otlp,
             body,
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
-        self.forwarded.inc_by(batch.items());
+        self.counters.forwarded.inc_by(batch.items());
         Ok(AcceptedBatch::new(rejected, message))
     }
 
@@ -606,13 +577,6 @@ async fn validate_shard(
         return Err(message.into());
     }
     Ok(Payload::Otlp(shard))
-}
-
-fn component_counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
-    let family: Family<[(&str, String); 1], Counter> = ctx.services().metrics().family(name, help);
-    family
-        .get_or_create(&[("component_id", ctx.id().to_string())])
-        .clone()
 }
 
 #[cfg(test)]

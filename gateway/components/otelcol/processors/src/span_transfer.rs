@@ -19,8 +19,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// How long exports are repeated after a change of the ring or a failover. Spans are routed without
-/// waiting for an agreement on the ring, so some still reach the previous owner.
+/// How long exports are repeated after a change of the ring. Spans are routed without waiting
+/// for an agreement on the ring, so some still reach the previous owner.
 const REBALANCE_WINDOW: Duration = Duration::from_secs(10);
 
 /// The interval of those exports.
@@ -76,11 +76,9 @@ impl SpanTransfer {
         receiver
     }
 
-    /// Runs a transfer until `workers` ends. `failovers` returns the number of spans that this node
-    /// has stored for unavailable owners.
+    /// Runs a transfer until `workers` ends.
     pub(crate) async fn run_alongside<T>(
         transfer: Option<&Arc<Self>>,
-        failovers: impl Fn() -> u64,
         workers: impl Future<Output = T>,
     ) -> T {
         let Some(spans) = transfer else {
@@ -88,7 +86,7 @@ impl SpanTransfer {
         };
         tokio::select! {
             output = workers => output,
-            _ = join(spans.transfer.run(spans.clone()), spans.repeat_exports(failovers)) => {
+            _ = join(spans.transfer.run(spans.clone()), spans.repeat_exports()) => {
                 unreachable!("a state transfer runs until it is dropped")
             }
         }
@@ -104,11 +102,11 @@ impl SpanTransfer {
         !self.is_settled() || Instant::now() < *self.rebalancing_until.lock()
     }
 
-    async fn repeat_exports(&self, failovers: impl Fn() -> u64) {
+    async fn repeat_exports(&self) {
         let owners = self.cluster.owners();
         let mut known = None;
         loop {
-            let current = Some((owners.borrow().fingerprint(), failovers()));
+            let current = Some(owners.borrow().fingerprint());
             if known != current {
                 known = current;
                 *self.rebalancing_until.lock() = Instant::now() + REBALANCE_WINDOW;

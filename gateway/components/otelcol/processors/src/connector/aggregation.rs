@@ -149,7 +149,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         };
         let queues = self.shared.backlog.queues.run(stop, work);
         let transfer = self.shared.transfer.as_ref();
-        let mut workers = pin!(SpanTransfer::run_alongside(transfer, || 0, queues));
+        let mut workers = pin!(SpanTransfer::run_alongside(transfer, queues));
         loop {
             tokio::select! {
                 ended = &mut workers => return ended,

@@ -40,6 +40,7 @@ mod open_trace;
 mod policies;
 mod probability;
 mod recent;
+mod routing;
 mod span_fields;
 mod traces;
 mod worker;
@@ -59,10 +60,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
     ingest::Intake,
 };
-use otelcol_shared::{
-    ConsumerHandle, DebugMetrics, OutputBlock,
-    sharding::{ShardRouter, ShardingKeys},
-};
+use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use parking_lot::Mutex;
 use protos::Signal;
 use support::{
@@ -76,6 +74,7 @@ use self::{
     conditions::PolicyConditions,
     metrics::SamplingMetrics,
     policies::SamplingPolicies,
+    routing::SpanRouting,
     traces::DecisionSettings,
     worker::{SamplingWorker, SharedState, TenantBudgets},
 };
@@ -276,7 +275,7 @@ impl graph::Component for Component {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.weights.store(0, Ordering::Relaxed);
-        let peer_handler = self.common.shard_router.clone().map(Arc::new);
+        let peer_handler = self.common.routing.clone();
         let cluster = self.ctx.services().cluster();
         let _registration =
             peer_handler.map(|peer_handler| cluster.register_handler(self.ctx.id(), peer_handler));
@@ -292,13 +291,7 @@ impl graph::Component for Component {
         let work =
             |key, queue, stop| engine::telemetry::measure_worker(&self.ctx, work(key, queue, stop));
         let workers = self.common.backlog.queues.run(stop, work);
-        let failovers = || {
-            self.common
-                .shard_router
-                .as_ref()
-                .map_or(0, ShardRouter::failover_items)
-        };
-        SpanTransfer::run_alongside(self.common.transfer.as_ref(), failovers, workers).await
+        SpanTransfer::run_alongside(self.common.transfer.as_ref(), workers).await
     }
 }
 
@@ -313,17 +306,15 @@ impl Component {
         let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
-        let shard_router = clustering
-            .filter(|clustering| clustering.enabled)
-            .and_then(|_| {
-                ShardRouter::new(
-                    ShardingKeys::BY_TRACE,
-                    &ctx,
-                    intake.clone(),
-                    backlog.clone(),
-                    [Signal::Traces.into()],
-                )
-            });
+        let is_clustered = clustering.is_some_and(|clustering| clustering.enabled)
+            && ctx.services().cluster().is_clustered();
+        let routing = is_clustered.then(|| {
+            Arc::new(SpanRouting::new(
+                &ctx,
+                backlog.clone(),
+                arguments.decision_wait,
+            ))
+        });
         let drop_reason = |name: &str| format!("drop_policy: {name}");
         let common = SharedState {
             output,
@@ -345,12 +336,12 @@ impl Component {
                 std::thread::available_parallelism().map_or(1, Into::into),
             ),
             ctx: ctx.clone(),
-            transfer: shard_router
+            transfer: routing
                 .as_ref()
                 .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone())))),
             backlog,
             intake,
-            shard_router,
+            routing,
         };
         Ok(Self {
             ctx,
@@ -369,15 +360,10 @@ impl Component {
         }
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), &batch.context)?;
-        let Some(shard_router) = &self.common.shard_router else {
-            return self.common.backlog.consume(batch).await;
-        };
-        let accepted = shard_router.submit(batch).await?;
-        Ok(StagedWrites {
-            rejected: accepted.rejected,
-            rejection: accepted.message,
-            ..StagedWrites::default()
-        })
+        match &self.common.routing {
+            Some(routing) => routing.stage(batch).await,
+            None => self.common.backlog.consume(batch).await,
+        }
     }
 }
 

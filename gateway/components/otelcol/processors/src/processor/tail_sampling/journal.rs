@@ -226,6 +226,14 @@ impl DecisionJournal {
         Ok(())
     }
 
+    /// Keeps the last page until the span records up to `read` are acknowledged, although it covers
+    /// fewer.
+    pub(super) fn keep_last_page_until(&mut self, read: wal::Position) {
+        if let Some(page) = self.pages.back_mut() {
+            page.read = read;
+        }
+    }
+
     /// Replaces the stored rates of the adaptive policies.
     ///
     /// # Errors

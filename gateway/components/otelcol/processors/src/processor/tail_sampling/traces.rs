@@ -66,6 +66,8 @@ pub(super) struct DecisionSettings {
 pub(super) enum SpanOutcome {
     /// They were forwarded.
     Forwarded,
+    /// Their owner has stored them.
+    HandedOff,
     /// No policy samples their trace.
     NotSampled,
     /// The policy with this index drops their trace.
@@ -103,7 +105,7 @@ pub(super) struct PendingTrace {
     pub(super) pieces: SmallVec<[(u32, u32); 1]>,
 }
 
-/// An unacknowledged WAL record.
+/// An unacknowledged WAL record, or a part of one.
 #[derive(Debug)]
 pub(super) struct PendingRecord {
     pub(super) position: wal::Position,
@@ -189,6 +191,8 @@ pub(super) struct RecoveredDecisions {
 #[derive(Debug)]
 pub(super) struct TraceTable {
     rules: DecisionSettings,
+    /// Is added to both decision waits, for spans that are still on other nodes.
+    pub(super) extra_wait: Duration,
     /// The time from which `due` counts seconds.
     began: Instant,
     /// Boxed, so that empty slots and the copy of a growing table are small.
@@ -204,7 +208,7 @@ pub(super) struct TraceTable {
     labels: LabelCache,
     pub(super) id_reader: TraceIdReader,
     recovered: RecoveredDecisions,
-    /// Records in WAL order. Acknowledged ones are `None`.
+    /// Records in the order of their indexing. Acknowledged ones are `None`.
     records: VecDeque<Option<PendingRecord>>,
     /// The number of the first record.
     first: u32,
@@ -224,6 +228,7 @@ impl TraceTable {
             not_sampled: RecentCache::new(rules.not_sampled_max),
             thinned: RecentCache::new(rules.not_sampled_max),
             rules,
+            extra_wait: Duration::ZERO,
             began: now,
             open: HashMap::new(),
             due: BTreeMap::new(),
@@ -253,14 +258,28 @@ impl TraceTable {
 
     /// The position of the first unacknowledged record.
     pub(super) fn cursor(&self) -> Option<wal::Position> {
-        let mut records = self.records.iter().flatten();
-        records.next().map(|record| record.position)
+        let records = self.records.iter().flatten();
+        records.map(|record| record.position).min()
     }
 
-    /// Tracks the spans of a record. Returns the record if it can be acknowledged immediately.
+    /// Tracks all spans of a record.
+    #[cfg(test)]
     pub(super) fn ingest(
         &mut self,
         position: wal::Position,
+        body: &[u8],
+        arrival: SpanArrival,
+        now: Instant,
+    ) -> Option<PendingRecord> {
+        self.ingest_part(position, body.len(), body, arrival, now)
+    }
+
+    /// Tracks some or all traces of a record of `record_bytes`. Returns the part if all of its spans
+    /// already have an outcome.
+    pub(super) fn ingest_part(
+        &mut self,
+        position: wal::Position,
+        record_bytes: usize,
         body: &[u8],
         arrival: SpanArrival,
         now: Instant,
@@ -274,7 +293,7 @@ impl TraceTable {
         let due_second = self.schedule_decision(arrival, seconds);
         let mut record = PendingRecord {
             position,
-            bytes: body.len(),
+            bytes: record_bytes,
             left: 0,
             lost: Vec::new(),
         };
@@ -346,7 +365,8 @@ impl TraceTable {
     /// Returns the second in which new traces are due. One that was handed off never overtakes older
     /// ones, which wait again after a restart, because rates are measured in order of arrival.
     fn schedule_decision(&self, arrival: SpanArrival, elapsed: Duration) -> u32 {
-        let earliest = second_after(elapsed + arrival.remaining_wait(self.rules.wait));
+        let wait = arrival.remaining_wait(self.rules.wait + self.extra_wait);
+        let earliest = second_after(elapsed + wait);
         for (second, ids) in self.due.range(earliest.saturating_add(1)..).rev() {
             let first = ids.iter().find_map(|id| self.open.get(id));
             if first.is_some_and(|trace| trace.arrival() < arrival.time) {
@@ -451,7 +471,7 @@ impl TraceTable {
         if let Some(wait) = rules.wait_after_root
             && is_root(span)
         {
-            due_at = due_at.min(second_after(seconds + wait));
+            due_at = due_at.min(second_after(seconds + wait + self.extra_wait));
         }
 
         if due_at < trace.due {

@@ -1,10 +1,16 @@
-//! Processes one tenant's spans: indexes them as they reach the WAL, decides traces when they are
-//! due, and rereads and forwards the sampled spans.
+//! Processes one tenant's spans: indexes them as they reach the WAL, and decides traces when they are
+//! due. In a cluster, it also sends the spans of other nodes to their owners.
+//!
+//! The spans of decided or moving traces are sent by a *job* in a separate task, so that the worker
+//! keeps reading. Only one job runs at a time, because the journal relies on the order of rounds.
 
 mod budget;
+mod outgoing;
+mod sender;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
+    future::ready,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -12,64 +18,62 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use engine::{
-    batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, RefusalKind},
-    cluster::{StateChunk, StateExport, TransferError},
-    delivery::batch_of,
+    batch::{Consumer, QueueKey},
     graph::{ComponentContext, ComponentError},
     ingest::Intake,
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
-use futures::{StreamExt, stream};
-use hashbrown::{HashMap, HashSet};
-use otelcol_shared::sharding::ShardRouter;
+use hashbrown::HashSet;
 use parking_lot::Mutex;
-use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
-use support::rounds::{ActiveRounds, ROUND_BYTES_MAX};
+use support::rounds::ActiveRounds;
 use tokio::{
     sync::{Semaphore, watch},
-    time::{Instant, sleep},
+    task::JoinSet,
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
-use self::budget::TenantBudget;
 pub(super) use self::budget::TenantBudgets;
+use self::{
+    budget::TenantBudget,
+    outgoing::OutgoingSpans,
+    sender::{
+        ForwardFailure, NO_DESTINATION, SpanDestination, SpanSelection, SpanSender, WorkerStopped,
+        outcomes_by_record,
+    },
+};
 use super::{
     arrival::{SpanArrival, unix_second},
     decision::decide_traces,
     journal::DecisionJournal,
     metrics::SamplingMetrics,
     policies::SamplingPolicies,
-    probability::{ThresholdUpdate, write_thresholds},
-    span_fields::TraceIdReader,
+    routing::{ROUTING_DELAY, SpanRouting, is_outgoing},
     traces::{
         DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, ROUND_TRACES,
         SpanOutcome, TraceStatus, TraceTable,
     },
 };
-use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::WorkTicker};
+use crate::{
+    span_backlog::SpanBacklog,
+    span_transfer::{ExportRequest, SpanTransfer},
+    ticker::WorkTicker,
+};
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
-
-/// Maximum size of a forwarded batch.
-const BATCH_BYTES: usize = 1 << 20;
-
-/// Exporters compress larger batches before they queue them. A round produces spans faster than they
-/// are sent, and uncompressed they would fill the WAL's buffers.
-const COMPRESSED_BATCH_BYTES_MIN: usize = 128 << 10;
-
-/// Number of batches forwarded concurrently, so that their commits share an fsync.
-const BATCHES_AT_ONCE: usize = 8;
 
 /// On overflow, `num_traces` divided by this number are decided early, because each round costs an
 /// fsync.
 const EARLY_PART: usize = 10;
 
-/// Delay before retrying a failed WAL read.
-const READ_RETRY: Duration = Duration::from_secs(1);
+/// The most records that a worker skips while it cannot index, to reach the outgoing ones after them.
+const SKIPPED_RECORDS_MAX: usize = 1 << 17;
+
+/// The size at which a read of skipped records is full.
+const SKIPPED_READ_BYTES: usize = 256 << 10;
 
 /// State shared by the workers of all tenants.
 pub(super) struct SharedState {
@@ -78,7 +82,8 @@ pub(super) struct SharedState {
     pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
-    pub(super) shard_router: Option<ShardRouter>,
+    /// `None` unless the component is clustered.
+    pub(super) routing: Option<Arc<SpanRouting>>,
     pub(super) transfer: Option<Arc<SpanTransfer>>,
     pub(super) rules: DecisionSettings,
     /// Shared by all tenants, so that rate limits apply to the whole component.
@@ -103,19 +108,31 @@ pub(super) struct SharedState {
     pub(super) rounds: ActiveRounds,
 }
 
-/// The worker was cancelled.
-struct WorkerStopped;
-
 pub(super) struct SamplingWorker {
     common: Arc<SharedState>,
     key: QueueKey,
     queue: wal::Queue,
     traces: TraceTable,
-    journal: DecisionJournal,
+    /// Only a running job competes for the lock.
+    journal: Arc<tokio::sync::Mutex<DecisionJournal>>,
     /// `None` without adaptive policies.
     budget: Option<TenantBudget>,
-    /// The last record that was read.
+    /// `None` unless the component is clustered.
+    outgoing: Option<OutgoingSpans>,
+    /// Records that were read while indexing was paused, in WAL order and with their stored sizes.
+    skipped: VecDeque<(wal::Position, usize)>,
+    /// All records up to this one are indexed or in `outgoing`.
     read: wal::Position,
+    /// Has at most one task.
+    job: JoinSet<FinishedJob>,
+    /// The number of traces that the job has taken from `traces`.
+    job_traces: usize,
+    /// Whether the job may return its traces, which must then not have been opened again.
+    is_handing_off: bool,
+    is_round_due: bool,
+    /// Since when the next tick has been awaited.
+    ticking_since: Option<Instant>,
+    has_skipped_tick: bool,
     /// Whether spans were forwarded since the last journal page.
     carried_out: bool,
     /// This tenant's contribution to `SharedState::open`.
@@ -125,45 +142,13 @@ pub(super) struct SamplingWorker {
     stop: CancellationToken,
 }
 
-/// A batch of spans with the same destination and context.
-struct SpanBatch {
-    to: u64,
-    context: BatchContext,
-    /// The encoded requests, with their total size and span count.
-    bodies: Vec<Bytes>,
-    bytes: usize,
-    spans: u64,
-    /// The records that the spans come from.
-    records: Vec<u32>,
+/// The traces of a job, and the spans that it could not deliver.
+struct FinishedJob {
+    traces: Vec<(TraceId, Box<PendingTrace>)>,
+    /// For a handoff, the destination index of each trace.
+    owners: Option<Vec<u64>>,
+    result: Result<Vec<ForwardFailure>, WorkerStopped>,
 }
-
-/// The spans to reread, and the changes to make to them.
-struct SpanSelection {
-    /// The destination index of each trace.
-    destinations: HashMap<TraceId, u64>,
-    thresholds: HashMap<TraceId, ThresholdUpdate>,
-    attaches_arrival: bool,
-    id_reader: TraceIdReader,
-}
-
-/// The destination of spans.
-enum SpanDestination {
-    /// The component's output, regardless of the destination index.
-    On,
-    /// The cluster member at the destination index.
-    Members(StateExport, Vec<String>),
-}
-
-/// Spans that could not be delivered.
-struct ForwardFailure {
-    to: u64,
-    records: Vec<u32>,
-    /// Their outcome, or `None` if they stay pending on this node.
-    end: Option<SpanOutcome>,
-}
-
-/// The destination index of spans without a destination.
-const NO_DESTINATION: u64 = u64::MAX;
 
 impl SamplingWorker {
     /// Creates a worker and recovers its journal.
@@ -194,12 +179,20 @@ impl SamplingWorker {
 
         Ok(Self {
             traces: TraceTable::new(rules, recovered, Instant::now()),
+            outgoing: OutgoingSpans::new(&common, &key, &queue),
             common,
             key,
             queue,
-            journal,
+            journal: Arc::new(tokio::sync::Mutex::new(journal)),
             budget,
+            skipped: VecDeque::new(),
             read: wal::Position::default(),
+            job: JoinSet::new(),
+            job_traces: 0,
+            is_handing_off: false,
+            is_round_due: false,
+            ticking_since: None,
+            has_skipped_tick: false,
             carried_out: false,
             counted: 0,
             weight: 0,
@@ -223,89 +216,89 @@ impl SamplingWorker {
         let mut overflow = self.common.overflow.subscribe();
 
         loop {
+            if let Some(outgoing) = &mut self.outgoing {
+                outgoing.advance();
+            }
             // Read once, because other workers change it. Only a tick notices when it ends.
-            let is_blocked = self.is_blocked();
-            let ended = tokio::select! {
-                biased;
-                () = stop.cancelled() => Err(WorkerStopped),
-                () = ticks.tick(is_blocked || self.has_work()) => self.tick().await,
-                Some(request) = exports.recv() => {
-                    self.read_queued(&mut reader)?;
-                    self.hand_off(&request.export).await
-                }
-                Some(query) = queries.recv() => {
-                    self.respond_to_query(query);
-                    Ok(())
-                }
-                Ok(()) = overflow.changed(), if self.traces.len() > 0 => self.handle_overflow().await,
-                entry = reader.next(), if !is_blocked => {
-                    self.process_entry(&entry.map_err(|error| error.to_string())?)?;
-                    if self.common.is_overflowing() {
-                        self.common.overflow.send_replace(());
-                    }
-                    Ok(())
-                }
-                () = services.shutdown().flush_due(), if self.traces.len() > 0 && !self.is_replicated() => {
-                    self.traces.expedite(self.traces.len());
-                    self.run_round().await
-                }
-            };
+            let can_index = self.can_index();
+            let can_read = self.can_read(can_index);
+            let has_unindexed = self.has_unindexed();
+            let has_work = !can_index || self.has_work();
+            let is_idle = self.job.is_empty();
+            let can_decide = is_idle && self.traces.len() > 0;
+            let can_flush = can_decide && !self.is_replicated();
+            let is_round_due = self.is_round_due;
+            self.ticking_since = has_work.then(|| self.ticking_since.unwrap_or_else(Instant::now));
 
-            if ended.is_err() {
-                self.shut_down().await;
-                return Ok(());
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(finished) = self.job.join_next() => self.finish_job(finished?).await,
+                () = ticks.tick(has_work) => self.tick(),
+                Some(request) = exports.recv(), if is_idle => {
+                    self.read_queued(&mut reader).await?;
+                    self.start_handoff(request);
+                }
+                () = ready(()), if is_idle && is_round_due => self.start_due_round().await,
+                Some(query) = queries.recv() => self.respond_to_query(query),
+                Ok(()) = overflow.changed(), if can_decide => self.handle_overflow(),
+                result = OutgoingSpans::wait(self.outgoing.as_mut()) => result?,
+                entry = reader.next(), if can_read => {
+                    self.process_entry(&entry.map_err(|error| error.to_string())?, can_index)?;
+                }
+                () = ready(()), if can_index && has_unindexed => self.index_next().await?,
+                () = services.shutdown().flush_due(), if can_flush => {
+                    self.traces.expedite(self.traces.len());
+                    self.start_round();
+                }
             }
         }
+        self.shut_down().await
     }
 
-    /// Whether a round has anything to decide or store.
+    /// Whether a tick has anything to decide, store or expire.
     fn has_work(&self) -> bool {
         self.traces.len() > 0
             || self.carried_out
             || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
+            || self.outgoing_cursor().is_some()
     }
 
-    /// Responds to a query about a trace.
-    fn respond_to_query(&self, query: SamplerQuery) {
-        let trace_status = self.traces.trace_status(&query.trace, Instant::now());
-        // The caller may have stopped waiting.
-        let _ = query
-            .reply
-            .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
+    /// Whether spans may be added to `traces`.
+    fn can_index(&self) -> bool {
+        let open = self.common.open.load(Ordering::Relaxed);
+        let is_full = if self.common.blocks {
+            open >= self.common.open_max
+        } else {
+            // No trace can be decided early until the job has ended.
+            !self.job.is_empty() && open.saturating_sub(self.job_traces) > self.common.open_max
+        };
+        !is_full && !self.is_handing_off
     }
 
-    /// Indexes the spans of a record.
-    fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), ComponentError> {
-        let (context, body) = self.common.backlog.read(&self.key, &entry.record)?;
-        let arrival = SpanArrival::new(entry.record.accepted_at, &context.metadata);
-        let completed = self
-            .traces
-            .ingest(entry.position, &body, arrival, Instant::now());
-        self.read = entry.position;
-        self.acknowledge(completed);
-        self.update_count();
-        Ok(())
+    /// Reading continues while indexing is paused, because other nodes wait for their spans.
+    fn can_read(&mut self, can_index: bool) -> bool {
+        let outgoing = self.outgoing.as_mut();
+        outgoing.is_none_or(OutgoingSpans::has_capacity)
+            && ((can_index && self.skipped.is_empty())
+                || (self.sends_to_peers() && self.skipped.len() < SKIPPED_RECORDS_MAX))
     }
 
-    /// Indexes the records that are in the queue now, as far as `num_traces` allows.
-    fn read_queued(&mut self, reader: &mut wal::Reader) -> Result<(), ComponentError> {
-        let mut remaining = self.queue.pending_records();
-        while remaining > 0
-            && self.common.open.load(Ordering::Relaxed) < self.common.open_max
-            && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
-        {
-            self.process_entry(&entry)?;
-            remaining -= 1;
-        }
-        Ok(())
+    fn has_unindexed(&self) -> bool {
+        !self.skipped.is_empty() || self.outgoing.as_ref().is_some_and(OutgoingSpans::has_local)
     }
 
-    /// Starts a round, unless spans of the due traces may still arrive from their previous owners.
-    async fn tick(&mut self) -> Result<(), WorkerStopped> {
-        match &self.common.transfer {
-            Some(transfer) if !transfer.is_settled() => Ok(()),
-            _ => self.run_round().await,
-        }
+    fn outgoing_cursor(&self) -> Option<wal::Position> {
+        self.outgoing.as_ref()?.cursor()
+    }
+
+    /// Whether spans reach their owners through outboxes.
+    fn is_routed(&self) -> bool {
+        self.outgoing.is_some() && !self.is_replicated()
+    }
+
+    fn sends_to_peers(&self) -> bool {
+        self.is_routed() && self.outgoing.as_ref().is_some_and(OutgoingSpans::has_peers)
     }
 
     /// Whether undecided traces move between nodes with the partitions of a shared log.
@@ -317,85 +310,227 @@ impl SamplingWorker {
             .replicates(self.queue.name())
     }
 
-    /// Whether reading is paused until traces are decided.
-    fn is_blocked(&self) -> bool {
-        self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
+    /// Responds to a query about a trace.
+    fn respond_to_query(&self, query: SamplerQuery) {
+        let trace_status = self.traces.trace_status(&query.trace, Instant::now());
+        // The caller may have stopped waiting.
+        let _ = query
+            .reply
+            .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
+    }
+
+    /// Sends, indexes or skips the spans of a record.
+    fn process_entry(&mut self, entry: &wal::Entry, can_index: bool) -> Result<(), ComponentError> {
+        if self.sends_to_peers()
+            && is_outgoing(&entry.record)
+            && let Some(outgoing) = &mut self.outgoing
+        {
+            let (context, body) = self.common.backlog.read(&self.key, &entry.record)?;
+            outgoing.add(entry, context.metadata, body);
+            if self.skipped.is_empty() {
+                self.read = entry.position;
+            }
+        } else if can_index && self.skipped.is_empty() {
+            self.index_record(entry.position, &entry.record)?;
+        } else {
+            self.skipped
+                .push_back((entry.position, entry.record.payload.len()));
+        }
+        Ok(())
+    }
+
+    fn index_record(
+        &mut self,
+        position: wal::Position,
+        record: &wal::Record,
+    ) -> Result<(), ComponentError> {
+        let (context, body) = self.common.backlog.read(&self.key, record)?;
+        let arrival = SpanArrival::new(record.accepted_at, &context.metadata);
+        self.read = position;
+        self.index_spans(position, body.len(), &body, arrival);
+        Ok(())
+    }
+
+    fn index_spans(
+        &mut self,
+        position: wal::Position,
+        record_bytes: usize,
+        body: &[u8],
+        arrival: SpanArrival,
+    ) {
+        self.traces.extra_wait = if self.is_routed() {
+            ROUTING_DELAY
+        } else {
+            Duration::ZERO
+        };
+        let completed =
+            self.traces
+                .ingest_part(position, record_bytes, body, arrival, Instant::now());
+        self.acknowledge(completed);
+        self.update_count();
+    }
+
+    /// Indexes a shard that stays on this node, or else some skipped records.
+    async fn index_next(&mut self) -> Result<(), ComponentError> {
+        if let Some(shard) = self.outgoing.as_mut().and_then(OutgoingSpans::take_local) {
+            self.index_spans(
+                shard.position,
+                shard.record_bytes,
+                &shard.body,
+                shard.arrival,
+            );
+            return Ok(());
+        }
+
+        let mut positions = Vec::new();
+        let mut bytes = 0;
+        while bytes < SKIPPED_READ_BYTES
+            && let Some((position, length)) = self.skipped.get(positions.len())
+        {
+            positions.push(*position);
+            bytes += length;
+        }
+        let count = positions.len();
+        let queue = self.queue.clone();
+        let records = engine::task::run_blocking(move || queue.read_again(&positions)).await?;
+        let records = records.map_err(|error| error.to_string())?;
+        let records: BTreeMap<_, _> = records.into_iter().collect();
+
+        for _ in 0..count {
+            let Some((position, _)) = self.skipped.pop_front() else {
+                break;
+            };
+            if let Some(record) = records.get(&position) {
+                self.index_record(position, record)?;
+            } else {
+                let reason = self.common.reason(SpanOutcome::Damaged);
+                self.queue.ack(position, wal::Outcome::Dropped { reason });
+            }
+            if !self.can_index() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Processes the records that are in the queue now, as far as `num_traces` and the outbox allow.
+    async fn read_queued(&mut self, reader: &mut wal::Reader) -> Result<(), ComponentError> {
+        let mut remaining = self.queue.pending_records();
+        while remaining > 0 && self.common.open.load(Ordering::Relaxed) < self.common.open_max {
+            if self.has_unindexed() {
+                self.index_next().await?;
+            } else if self.can_read(true)
+                && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
+            {
+                self.process_entry(&entry, true)?;
+                remaining -= 1;
+            } else {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// After a stall of this node, its peers get one more tick to deliver the spans that waited.
+    fn tick(&mut self) {
+        let since = self.ticking_since.take();
+        let is_late = since.is_some_and(|since| since.elapsed() > ROUTING_DELAY);
+        self.has_skipped_tick = is_late && !self.has_skipped_tick && self.sends_to_peers();
+        self.is_round_due = !self.has_skipped_tick;
+    }
+
+    /// Starts a round, unless spans of the due traces may still arrive from their previous owners.
+    async fn start_due_round(&mut self) {
+        self.is_round_due = false;
+        if let Some(budget) = &mut self.budget
+            && budget.is_store_due()
+        {
+            budget.store_rates(&mut *self.journal.lock().await).await;
+        }
+        let transfer = self.common.transfer.as_deref();
+        if transfer.is_none_or(SpanTransfer::is_settled) {
+            self.start_round();
+        }
     }
 
     /// Decides the oldest traces early if there are too many and this tenant has more than its
     /// share of them. A flood from one tenant therefore never shortens the wait of a quiet one.
-    async fn handle_overflow(&mut self) -> Result<(), WorkerStopped> {
+    fn handle_overflow(&mut self) {
         let common = &self.common;
         let weights = common.weights.load(Ordering::Relaxed).max(1);
         let share = common.open_max.saturating_mul(self.weight) / weights;
         if !common.is_overflowing() || self.traces.len() <= share {
-            return Ok(());
+            return;
         }
         let excess = self.traces.len() - (share - share / EARLY_PART);
         let early = (common.open_max / EARLY_PART).max(1).min(excess);
         common.meters.early.inc_by(early as u64);
         self.traces.expedite(early);
-        self.run_round().await
+        self.start_round();
     }
 
-    /// Decides the due traces and forwards the sampled ones.
-    async fn run_round(&mut self) -> Result<(), WorkerStopped> {
-        let now = Instant::now();
-        let mut has_more = true;
-        while has_more {
-            let due = self.traces.due(now);
-            has_more = due.len() >= ROUND_TRACES;
-            if !due.is_empty() || self.carried_out {
-                let result = self.decide(due).await;
-                self.journal.trim(self.traces.cursor());
-                self.update_count();
-                result?;
-            }
+    /// Decides the due traces, and starts a job that persists the decisions and carries them out.
+    fn start_round(&mut self) {
+        let mut due = self.traces.due(Instant::now());
+        self.is_round_due = due.len() >= ROUND_TRACES;
+        if due.is_empty() && !self.carried_out {
+            return;
         }
 
-        if let Some(budget) = &mut self.budget
-            && budget.is_store_due()
-        {
-            budget.store_rates(&mut self.journal).await;
-        }
-        Ok(())
-    }
-
-    async fn decide(
-        &mut self,
-        mut due: Vec<(TraceId, Box<PendingTrace>)>,
-    ) -> Result<(), WorkerStopped> {
         let second = unix_second(support::clock::now());
         let decisions = self.evaluate(&mut due);
-        // Continue on failure: the only risk is a second decision on part of a trace after a crash.
-        if let Err(error) = self.journal.record(self.read, &decisions).await
-            && self
-                .common
-                .ctx
-                .services()
-                .outage_log()
-                .admits("journal", self.queue.name())
-        {
-            let component = self.common.ctx.id();
-            tracing::warn!(%component, "failed to persist sampling decisions: {error}");
+        // They apply to the late spans that are indexed during the job.
+        for (id, decision) in &decisions {
+            self.traces.remember(*id, *decision, second);
         }
-        let sampled = due
-            .iter()
-            .filter(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
-        let sampled: Vec<_> = sampled.map(|(id, trace)| (*id, 0, &**trace)).collect();
-        self.carried_out = false;
-        let failures = self.send_traces(&sampled, &SpanDestination::On).await?;
-        self.carried_out = !sampled.is_empty();
-        let failed = outcomes_by_record(&failures);
-        for (_, trace) in &due {
-            if let Some(end) = trace.end {
-                self.finish_trace(trace, end, &failed);
+        let mut selection = SpanSelection::new(&self.traces, false);
+        for (id, trace) in &due {
+            if trace.end == Some(SpanOutcome::Forwarded) {
+                selection.add(&self.traces, *id, trace, 0);
             }
         }
-        for (id, decision) in decisions {
-            self.traces.remember(id, decision, second);
+        self.carried_out = !selection.is_empty();
+        self.job_traces = due.len();
+
+        let (sender, journal) = (self.sender(), self.journal.clone());
+        let (covered, read) = (self.covered_position(), self.read);
+        self.job.spawn(async move {
+            let mut journal = journal.lock().await;
+            match journal.record(covered, &decisions).await {
+                Ok(()) => journal.keep_last_page_until(read),
+                // The only risk is a second decision on part of a trace after a crash.
+                Err(error) => {
+                    let ctx = &sender.common.ctx;
+                    let outage_log = ctx.services().outage_log();
+                    if outage_log.admits("journal", sender.queue.name()) {
+                        tracing::warn!(component = %ctx.id(), "failed to persist sampling decisions: {error}");
+                    }
+                }
+            }
+            drop((journal, decisions));
+
+            FinishedJob {
+                result: sender.send(selection, &SpanDestination::On).await,
+                traces: due,
+                owners: None,
+            }
+        });
+    }
+
+    /// The last record that a journal page may cover. After a restart, also of an earlier version,
+    /// the spans of sampled traces up to there count as forwarded, so none may be in the outbox.
+    fn covered_position(&self) -> wal::Position {
+        let outgoing = self.outgoing.as_ref();
+        outgoing.map_or(self.read, |outgoing| outgoing.limit_position(self.read))
+    }
+
+    fn sender(&self) -> SpanSender {
+        SpanSender {
+            common: self.common.clone(),
+            key: self.key.clone(),
+            queue: self.queue.clone(),
+            stop: self.stop.clone(),
         }
-        Ok(())
     }
 
     /// Sets each trace's outcome, and returns the new decisions.
@@ -419,235 +554,75 @@ impl SamplingWorker {
         decisions
     }
 
-    /// Rereads the spans of `traces` and sends each to its destination index.
-    async fn send_traces(
-        &self,
-        traces: &[(TraceId, u64, &PendingTrace)],
-        destination: &SpanDestination,
-    ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
-        let selection = Arc::new(SpanSelection {
-            destinations: traces.iter().map(|(id, to, _)| (*id, *to)).collect(),
-            thresholds: traces
-                .iter()
-                .map(|(id, _, trace)| (*id, trace.threshold))
-                .filter(|(_, update)| *update != ThresholdUpdate::Unchanged)
-                .collect(),
-            id_reader: self.traces.id_reader,
-            attaches_arrival: self.budget.is_some() && !matches!(destination, SpanDestination::On),
-        });
-
-        let pieces = traces.iter().flat_map(|(.., trace)| &trace.pieces);
-        let numbers: HashSet<u32> = pieces.map(|(record, _)| *record).collect();
-        let records = numbers.into_iter().filter_map(|number| {
-            let record = self.traces.record(number)?;
-            Some((record.position, (number, record.bytes)))
-        });
-        // Read in WAL order, which is the order on disk.
-        let mut records: BTreeMap<wal::Position, (u32, usize)> = records.collect();
-
-        let mut failures = Vec::new();
-        while !records.is_empty() {
-            let mut read_batch = BTreeMap::new();
-            let mut bytes = 0;
-            let share = self.common.rounds.begin();
-            while bytes < share.bytes_max
-                && let Some((position, (number, length))) = records.pop_first()
-            {
-                bytes += length;
-                read_batch.insert(position, number);
-            }
-
-            let charged = bytes.min(ROUND_BYTES_MAX) as u32;
-            let mut memory = self.common.read_bytes.acquire_many(charged).await.ok();
-            let span_batches = self
-                .gather(read_batch, selection.clone(), &mut failures)
-                .await?;
-            let deliveries = span_batches
-                .into_iter()
-                .map(|span_batch| self.deliver(span_batch, destination));
-            let mut deliveries = stream::iter(deliveries).buffer_unordered(BATCHES_AT_ONCE);
-            loop {
-                tokio::select! {
-                    biased;
-                    delivered = deliveries.next() => match delivered {
-                        Some(delivered) => failures.extend(delivered?),
-                        None => break,
-                    },
-                    // A tenant whose output is blocked must not stop the others.
-                    () = sleep(TICK), if memory.is_some() => memory = None,
-                }
-            }
-        }
-
-        Ok(failures)
-    }
-
-    /// Extracts the wanted spans from records into batches. Corrupt records are added to
-    /// `failures`.
-    async fn gather(
-        &self,
-        records: BTreeMap<wal::Position, u32>,
-        selection: Arc<SpanSelection>,
-        failures: &mut Vec<ForwardFailure>,
-    ) -> Result<Vec<SpanBatch>, WorkerStopped> {
-        loop {
-            let queue = self.queue.clone();
-            let key = self.key.clone();
-            let numbers = records.clone();
-            let selection = selection.clone();
-            let reread = move || reread_spans(&queue, &key, &numbers, &selection);
-            let permit = self.common.read_permits.acquire().await;
-            let gathered = engine::task::run_blocking(reread).await;
-            drop(permit);
-            match gathered.unwrap_or_else(|error| Err(error.into())) {
-                Ok((span_batches, corruption)) => {
-                    failures.extend(corruption);
-                    return Ok(span_batches);
-                }
-                Err(error) => {
-                    let component = self.common.ctx.id();
-                    tracing::error!(%component, "failed to reread sampled spans from the WAL: {error}");
-                    self.pause(READ_RETRY).await?;
-                }
-            }
-        }
-    }
-
-    /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
-    /// member is retried for a few seconds.
-    async fn deliver(
-        &self,
-        span_batch: SpanBatch,
-        destination: &SpanDestination,
-    ) -> Result<Option<ForwardFailure>, WorkerStopped> {
-        let to = span_batch.to;
-        let records = span_batch.records;
-        let body = protos::merge(&span_batch.bodies);
-        let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
-            OtlpPayload::plain(Signal::Traces, span_batch.spans, body)
-        } else {
-            OtlpPayload::shard(Signal::Traces, span_batch.spans, body)
-        };
-        let batch = |part: &OtlpPayload| Batch {
-            context: span_batch.context.clone(),
-            payload: Payload::Otlp(part.clone()),
-        };
-
-        if let SpanDestination::Members(export, members) = destination {
-            let is_stored = self
-                .send_to_member(export, &members[to as usize], &batch(&spans))
-                .await;
-            let end = None;
-            return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
-        }
-
-        let output = &*self.common.output;
-        let mut has_waited = false;
-        let mut parts = vec![spans];
-        let mut end = None;
-        while let Some(part) = parts.pop() {
-            let Err(refusal) = self.common.intake.submit(output, batch(&part)).await else {
-                continue;
-            };
-
-            if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = part.halves()
-            {
-                parts.extend(halves.into_iter().rev());
-                continue;
-            }
-
-            let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
-                refusal.kind
-            else {
-                let component = self.common.ctx.id();
-                tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
-                end = Some(SpanOutcome::Refused(refusal.reason));
-                continue;
-            };
-
-            if !std::mem::replace(&mut has_waited, true)
-                && self
-                    .common
-                    .ctx
-                    .services()
-                    .outage_log()
-                    .admits("retry", self.queue.name())
-            {
-                let component = self.common.ctx.id();
-                tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
-            }
-            self.pause(retry_after).await?;
-            parts.push(part);
-        }
-
-        Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
-    }
-
-    /// Returns whether the member has stored the spans.
-    async fn send_to_member(&self, export: &StateExport, member: &str, batch: &Batch) -> bool {
-        let Ok(body) = batch.payload.otlp_body() else {
-            return false;
-        };
-        let chunk = StateChunk {
-            tenant: batch.context.tenant.clone(),
-            metadata: batch.context.metadata.clone(),
-            body,
-        };
-
-        match (export.send(member, chunk).await, &self.common.shard_router) {
-            // Older versions accept the spans as routed input.
-            (Err(TransferError::Unsupported), Some(shard_router)) => {
-                shard_router.send_to_new_owner(member, batch).await.is_ok()
-            }
-            (sent, _) => sent.is_ok(),
-        }
-    }
-
-    async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {
-        tokio::select! {
-            () = sleep(duration) => Ok(()),
-            () = self.stop.cancelled() => Err(WorkerStopped),
-        }
-    }
-
-    /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
-    /// and are decided here if they become due first.
-    async fn hand_off(&mut self, export: &StateExport) -> Result<(), WorkerStopped> {
+    /// Starts a job that hands undecided traces off to their current owners. Traces that fail to
+    /// transfer stay here, and are decided here if they become due first.
+    fn start_handoff(&mut self, request: ExportRequest) {
         if self.is_replicated() {
-            return Ok(());
+            return;
         }
 
+        let export = request.export.clone();
         let owner = |id: &TraceId| export.new_owner(RingKey::from_identity(id));
         let leaving = self.traces.leaving(|id| owner(id).is_some());
         if leaving.is_empty() {
-            return Ok(());
+            return;
         }
         let members: HashSet<_> = leaving.iter().filter_map(|(id, _)| owner(id)).collect();
         let members: Vec<_> = members.into_iter().map(str::to_owned).collect();
-        let to = |id: &TraceId| {
+
+        let mut selection = SpanSelection::new(&self.traces, self.budget.is_some());
+        let mut owners = Vec::with_capacity(leaving.len());
+        for (id, trace) in &leaving {
             let owner = owner(id);
             let index = members.iter().position(|member| Some(&**member) == owner);
-            index.map_or(NO_DESTINATION, |index| index as u64)
+            let to = index.map_or(NO_DESTINATION, |index| index as u64);
+            selection.add(&self.traces, *id, trace, to);
+            owners.push(to);
+        }
+        self.job_traces = leaving.len();
+        self.is_handing_off = true;
+
+        let sender = self.sender();
+        let destination = SpanDestination::Members(export, members);
+        self.job.spawn(async move {
+            let result = sender.send(selection, &destination).await;
+            drop(request);
+            FinishedJob {
+                traces: leaving,
+                owners: Some(owners),
+                result,
+            }
+        });
+    }
+
+    /// Records the outcomes of a job's spans. Those of a cancelled job stay in the WAL.
+    async fn finish_job(&mut self, job: FinishedJob) {
+        self.job_traces = 0;
+        self.is_handing_off = false;
+        let Ok(failures) = job.result else {
+            // No further page may mark an incomplete round as carried out.
+            self.carried_out &= job.owners.is_some();
+            return;
         };
-        let traces: Vec<_> = leaving
-            .iter()
-            .map(|(id, trace)| (*id, to(id), &**trace))
-            .collect();
-        let destination = SpanDestination::Members(export.clone(), members.clone());
-        let failures = self.send_traces(&traces, &destination).await?;
+
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
         let failed = outcomes_by_record(&failures);
-        for (id, trace) in leaving {
-            if staying.contains(&to(&id)) {
-                self.traces.put_back(id, *trace)
+        let mut owners = job.owners.into_iter().flatten();
+        for (id, trace) in job.traces {
+            if owners.next().is_some_and(|to| staying.contains(&to)) {
+                self.traces.put_back(id, *trace);
             } else {
-                self.finish_trace(&trace, SpanOutcome::Forwarded, &failed)
+                // A trace that was handed off is undecided.
+                let end = trace.end.unwrap_or(SpanOutcome::Forwarded);
+                self.finish_trace(&trace, end, &failed);
             }
         }
+
+        let cursors = self.traces.cursor().into_iter();
+        let cursor = cursors.chain(self.outgoing_cursor()).min();
+        self.journal.lock().await.trim(cursor);
         self.update_count();
-        Ok(())
     }
 
     /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
@@ -656,38 +631,36 @@ impl SamplingWorker {
         &mut self,
         trace: &PendingTrace,
         end: SpanOutcome,
-        failed: &HashMap<u32, SpanOutcome>,
+        failed: &BTreeMap<wal::Position, SpanOutcome>,
     ) {
-        for (record, spans) in &trace.pieces {
-            let end = match end {
-                SpanOutcome::Forwarded => failed.get(record).copied().unwrap_or(end),
-                end => end,
-            };
-            let completed = self.traces.end(*record, *spans, end);
+        for (number, spans) in &trace.pieces {
+            let record = self.traces.record(*number);
+            let failure = record
+                .filter(|_| end == SpanOutcome::Forwarded)
+                .and_then(|record| failed.get(&record.position).copied());
+            let completed = self.traces.end(*number, *spans, failure.unwrap_or(end));
             self.acknowledge(completed);
         }
     }
 
-    /// Acknowledges a completed record.
-    fn acknowledge(&self, record: Option<PendingRecord>) {
+    /// Acknowledges a completed record, or the part of an outgoing one that was decided here.
+    fn acknowledge(&mut self, record: Option<PendingRecord>) {
         let Some(record) = record else {
             return;
         };
-        let dropped = record
-            .lost
-            .iter()
-            .map(|(end, spans)| (self.common.reason(*end), *spans));
-        let dropped: Vec<(&str, u64)> = dropped.collect();
-        let outcome = match &dropped[..] {
-            [] => wal::Outcome::Delivered,
-            dropped => wal::Outcome::Mixed { dropped },
-        };
-        self.queue.ack(record.position, outcome);
+        let outgoing = self.outgoing.as_mut();
+        if !outgoing.is_some_and(|outgoing| outgoing.complete(&record)) {
+            self.common
+                .acknowledge(&self.queue, record.position, &record.lost);
+        }
     }
 
-    /// Updates the count of undecided traces across all tenants.
+    /// Updates the count of traces across all tenants, and wakes their workers if it is too high.
     fn update_count(&mut self) {
-        self.set_count(self.traces.len());
+        self.set_count(self.traces.len() + self.job_traces);
+        if self.common.is_overflowing() {
+            self.common.overflow.send_replace(());
+        }
     }
 
     fn set_count(&mut self, traces: usize) {
@@ -713,15 +686,26 @@ impl SamplingWorker {
         self.common.meters.open.set(total as i64);
     }
 
-    /// Completes the journal, so that a restart forwards nothing twice.
-    async fn shut_down(&mut self) {
+    /// Completes the job, the outbox and the journal, so that a restart sends nothing twice.
+    async fn shut_down(&mut self) -> Result<(), ComponentError> {
+        if let Some(finished) = self.job.join_next().await {
+            self.finish_job(finished?).await;
+        }
+        if let Some(outgoing) = &mut self.outgoing {
+            outgoing.flush().await?;
+        }
+
+        let covered = self.covered_position();
+        let mut journal = self.journal.lock().await;
         if self.carried_out {
-            let _ = self.journal.record(self.read, &[]).await;
+            let _ = journal.record(covered, &[]).await;
         }
         if let Some(budget) = &mut self.budget {
-            budget.store_rates(&mut self.journal).await;
+            budget.store_rates(&mut journal).await;
         }
+        drop(journal);
         self.set_count(0);
+        Ok(())
     }
 }
 
@@ -771,10 +755,27 @@ impl SharedState {
         }
     }
 
+    /// Acknowledges a record. Its spans are delivered, except for those in `lost`.
+    fn acknowledge(
+        &self,
+        queue: &wal::Queue,
+        position: wal::Position,
+        lost: &[(SpanOutcome, u64)],
+    ) {
+        let dropped = lost.iter().map(|(end, spans)| (self.reason(*end), *spans));
+        let dropped: Vec<(&str, u64)> = dropped.collect();
+        let outcome = match &dropped[..] {
+            [] => wal::Outcome::Delivered,
+            dropped => wal::Outcome::Mixed { dropped },
+        };
+        queue.ack(position, outcome);
+    }
+
     /// The ledger reason for spans that were not forwarded.
     fn reason(&self, end: SpanOutcome) -> &str {
         match end {
             SpanOutcome::Forwarded => "",
+            SpanOutcome::HandedOff => "handed_off",
             SpanOutcome::NotSampled => "not_sampled",
             SpanOutcome::Dropped(policy) => self
                 .drop_reasons
@@ -785,105 +786,6 @@ impl SharedState {
             SpanOutcome::Refused(reason) => reason,
         }
     }
-}
-
-/// Rereads records and extracts the wanted spans.
-fn reread_spans(
-    queue: &wal::Queue,
-    key: &QueueKey,
-    numbers: &BTreeMap<wal::Position, u32>,
-    selection: &SpanSelection,
-) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), ComponentError> {
-    let positions: Vec<_> = numbers.keys().copied().collect();
-    let records = queue
-        .read_again(&positions)
-        .map_err(|error| error.to_string())?;
-    let mut missing = numbers.clone();
-    let mut span_batches: Vec<SpanBatch> = Vec::new();
-    for (position, record) in records {
-        let Some(number) = missing.remove(&position) else {
-            continue;
-        };
-        let mut batch = batch_of(key, &record)?;
-
-        let metadata = &mut batch.context.metadata;
-        let arrival = SpanArrival::new(record.accepted_at, metadata);
-        *metadata = SpanArrival::detach(metadata);
-        if selection.attaches_arrival {
-            *metadata = arrival.attach(metadata);
-        }
-
-        let otlp = batch
-            .payload
-            .otlp()
-            .map_err(|refusal| refusal.to_string())?;
-        let body = otlp.bytes().map_err(|error| error.to_string())?;
-        let parts = protos::split_except(
-            Signal::Traces,
-            &body,
-            SplitGranularity::Entry,
-            NO_DESTINATION,
-            |span| {
-                let to = selection
-                    .destinations
-                    .get(&selection.id_reader.read_id(Span::new(span)));
-                to.copied().unwrap_or(NO_DESTINATION)
-            },
-        );
-        for mut part in parts {
-            if let Some(body) = write_thresholds(&part.body, &selection.thresholds) {
-                part.body = body.into();
-            }
-            add_to_batch(&mut span_batches, &batch.context, number, part);
-        }
-    }
-    let corruption = (!missing.is_empty()).then(|| ForwardFailure {
-        to: NO_DESTINATION,
-        records: missing.into_values().collect(),
-        end: Some(SpanOutcome::Damaged),
-    });
-    Ok((span_batches, corruption))
-}
-
-/// Appends part of a record to the last compatible batch, or starts a new batch.
-fn add_to_batch(
-    span_batches: &mut Vec<SpanBatch>,
-    context: &BatchContext,
-    record: u32,
-    part: SplitPart,
-) {
-    let bytes = part.body.len();
-    let fits = |span_batch: &&mut SpanBatch| {
-        span_batch.to == part.bucket
-            && span_batch.bytes + bytes <= BATCH_BYTES
-            && (&span_batch.context.metadata, span_batch.context.merging)
-                == (&context.metadata, context.merging)
-    };
-    if let Some(span_batch) = span_batches.iter_mut().rev().find(fits) {
-        span_batch.bodies.push(part.body);
-        span_batch.bytes += bytes;
-        span_batch.spans += part.items;
-        span_batch.records.push(record);
-        return;
-    }
-    span_batches.push(SpanBatch {
-        to: part.bucket,
-        context: context.clone(),
-        bodies: vec![part.body],
-        bytes,
-        spans: part.items,
-        records: vec![record],
-    });
-}
-
-/// Maps each record with undelivered spans to their outcome.
-fn outcomes_by_record(failures: &[ForwardFailure]) -> HashMap<u32, SpanOutcome> {
-    let outcomes = failures
-        .iter()
-        .filter_map(|failure| Some((failure.end?, &failure.records)));
-    outcomes
-        .flat_map(|(outcome, records)| records.iter().map(move |record| (*record, outcome)))
-        .collect()
 }
 
 #[cfg(test)]

@@ -278,6 +278,18 @@ fn oversized_trace_is_decided_immediately() {
 }
 
 #[test]
+fn extra_wait_extends_both_decision_waits() {
+    let mut fixture = Fixture::new(DecisionSettings {
+        wait_after_root: Some(Duration::from_secs(5)),
+        ..RULES
+    });
+    fixture.traces.extra_wait = Duration::from_secs(2);
+    fixture.ingest(&[-1, 2]);
+    let due_counts = [6, 1, 24, 1].map(|seconds| fixture.due(seconds).len());
+    assert_eq!(due_counts, [0, 1, 0, 1]);
+}
+
+#[test]
 fn oldest_traces_are_decided_early() {
     let mut fixture = Fixture::new(RULES);
     for number in 1..=5 {

@@ -91,7 +91,7 @@ impl TenantBudget {
             .get()
             .and_then(|log| log.readers(self.common.ctx.id()));
 
-        if peers > 0 && readers.is_none() && self.common.shard_router.is_none() {
+        if peers > 0 && readers.is_none() && self.common.routing.is_none() {
             static WARNING: Once = Once::new();
             WARNING.call_once(|| {
                 tracing::warn!(

@@ -6,14 +6,17 @@ use std::{
 };
 
 use engine::{
-    batch::{ConsumeFuture, MemoryBudget, Refusal, StagedWrites},
+    batch::{
+        Batch, BatchContext, ConsumeFuture, MemoryBudget, OtlpPayload, Payload, Refusal,
+        StagedWrites,
+    },
     graph::{Component as _, ComponentError},
     services::Services,
     telemetry::LogHandle,
     tenancy::{NamePatterns, TenantLimits, TenantPolicy},
 };
 use protos::{
-    Signal,
+    Signal, Span,
     otlp::{
         ExportTraceServiceRequest, Message,
         trace::v1::{ResourceSpans, ScopeSpans, Status},
@@ -39,6 +42,7 @@ const ERRORS: &str = "policy {
 #[derive(Default)]
 struct CountingOutput {
     is_full: AtomicBool,
+    has_refused: AtomicBool,
     spans: Mutex<BTreeMap<u64, u64>>,
     /// The trace state of each trace's last span.
     trace_states: Mutex<BTreeMap<u64, String>>,
@@ -48,6 +52,7 @@ impl Consumer for CountingOutput {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             if self.is_full.load(Ordering::Relaxed) {
+                self.has_refused.store(true, Ordering::Relaxed);
                 return Err(Refusal::unavailable("queue_full", "full"));
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
@@ -324,6 +329,59 @@ async fn full_output_is_retried() {
     fixture.output.is_full.store(false, Ordering::Relaxed);
     advance_until("all is there", || fixture.forwarded() == [(1, 2)]).await;
     advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn spans_are_indexed_up_to_num_traces_while_a_round_is_forwarded() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, &format!("num_traces = 4\n{ERRORS}"));
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(&[-1]).await;
+    wait_until("it is read", || fixture.open() == 1).await;
+    advance_until("it is refused", || {
+        fixture.output.has_refused.load(Ordering::Relaxed)
+    })
+    .await;
+
+    for trace in [1, -2, -3, -4, -5, -6, -7] {
+        fixture.send(&[trace]).await;
+    }
+    // One is being forwarded, and the last of the others exceeds the limit.
+    wait_until("the table is full", || fixture.open() == 6).await;
+
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    let others = (2..=7).map(|trace| (trace, 1));
+    assert_eq!(
+        fixture.forwarded(),
+        Vec::from_iter([(1, 2)].into_iter().chain(others))
+    );
+    fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_span_does_not_repeat_the_forwarded_spans_of_its_trace() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, ERRORS);
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(&[-1]).await;
+    wait_until("it is read", || fixture.open() == 1).await;
+    wait(10).await;
+    fixture.send(&[1, -2]).await;
+    wait_until("both are read", || fixture.open() == 2).await;
+    advance_until("it is refused", || {
+        fixture.output.has_refused.load(Ordering::Relaxed)
+    })
+    .await;
+
+    // The next round has the late span and the second trace, whose record also has the first.
+    fixture.send(&[1]).await;
+    wait_until("the late span is read", || fixture.open() == 3).await;
+    wait(30).await;
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    assert_eq!(fixture.forwarded(), [(1, 3), (2, 1)]);
     fixture.end(true).await;
 }
 

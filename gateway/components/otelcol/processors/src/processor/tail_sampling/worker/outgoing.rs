@@ -1,0 +1,323 @@
+//! Sends the spans of outgoing records to their owners, and returns those that this node must decide
+//! after all.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use engine::{
+    batch::{QueueKey, RequestMetadata},
+    cluster::OwnershipSnapshot,
+};
+use support::{
+    clock,
+    outbox::{Outbox, Shard},
+};
+use tokio::{
+    sync::watch,
+    task::JoinError,
+    time::{Instant, sleep, timeout_at},
+};
+
+use super::{
+    super::{
+        arrival::SpanArrival,
+        routing::{ROUTING_DELAY, SpanRouting, split_by_owner},
+        traces::{PendingRecord, SpanOutcome},
+    },
+    SharedState,
+};
+
+/// The wait for an owner while the process shuts down.
+const DRAIN_OWNER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a stopping worker sends. Its successor repeats the records that are not complete.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a full outbox is checked for a member that has fallen behind.
+const OVERFLOW_POLL: Duration = Duration::from_millis(100);
+
+/// An outgoing record that has been read and not acknowledged.
+struct OutgoingRecord {
+    accepted_at: SystemTime,
+    metadata: RequestMetadata,
+    bytes: usize,
+    /// Its shards that are neither delivered nor indexed.
+    shards: usize,
+    /// Its shards that are indexed, and have spans without an outcome.
+    indexed: usize,
+    handed_off: u64,
+    lost: Vec<(SpanOutcome, u64)>,
+}
+
+impl OutgoingRecord {
+    fn arrival(&self) -> SpanArrival {
+        SpanArrival::new(self.accepted_at, &self.metadata)
+    }
+
+    /// Spans that are later than their owner expects carry their arrival. The owner then decides
+    /// them separately if it has dropped the rest of their trace.
+    fn metadata_at(&self, now: SystemTime) -> RequestMetadata {
+        let age = now.duration_since(self.accepted_at).unwrap_or_default();
+        if age < ROUTING_DELAY {
+            return self.metadata.clone();
+        }
+        self.arrival().attach(&self.metadata)
+    }
+}
+
+/// Part of an outgoing record that this node must index.
+pub(super) struct LocalShard {
+    pub(super) position: wal::Position,
+    /// The size of the whole record.
+    pub(super) record_bytes: usize,
+    pub(super) body: Bytes,
+    pub(super) arrival: SpanArrival,
+}
+
+pub(super) struct OutgoingSpans {
+    common: Arc<SharedState>,
+    routing: Arc<SpanRouting>,
+    queue: wal::Queue,
+    owners: watch::Receiver<Arc<OwnershipSnapshot>>,
+    outbox: Outbox,
+    /// By sequence number.
+    records: BTreeMap<u64, OutgoingRecord>,
+    /// Shards that now belong to this node, or that no owner has stored.
+    local: VecDeque<Shard>,
+}
+
+impl OutgoingSpans {
+    /// Returns `None` unless the component is clustered.
+    pub(super) fn new(
+        common: &Arc<SharedState>,
+        key: &QueueKey,
+        queue: &wal::Queue,
+    ) -> Option<Self> {
+        Some(Self {
+            routing: common.routing.clone()?,
+            common: common.clone(),
+            queue: queue.clone(),
+            owners: common.ctx.services().cluster().owners(),
+            outbox: Outbox::new(&common.ctx, key),
+            records: BTreeMap::new(),
+            local: VecDeque::new(),
+        })
+    }
+
+    /// Whether another node owns any trace.
+    pub(super) fn has_peers(&self) -> bool {
+        self.owners.borrow().shared().is_some()
+    }
+
+    /// Whether another record may be added.
+    pub(super) fn has_capacity(&mut self) -> bool {
+        self.outbox.has_capacity() && self.local.is_empty()
+    }
+
+    pub(super) fn has_local(&self) -> bool {
+        !self.local.is_empty()
+    }
+
+    /// The position of the first unacknowledged record.
+    pub(super) fn cursor(&self) -> Option<wal::Position> {
+        let sequence = self.records.keys().next()?;
+        Some(wal::Position::from_sequence(*sequence))
+    }
+
+    /// Lowers `read` to precede all spans that are neither delivered nor indexed.
+    pub(super) fn limit_position(&self, read: wal::Position) -> wal::Position {
+        let waiting = self.records.iter().find(|(_, record)| record.shards > 0);
+        waiting.map_or(read, |(sequence, _)| {
+            read.min(wal::Position::from_sequence(sequence.saturating_sub(1)))
+        })
+    }
+
+    pub(super) fn add(&mut self, entry: &wal::Entry, metadata: RequestMetadata, body: Bytes) {
+        let sequence = entry.position.sequence();
+        let record = OutgoingRecord {
+            accepted_at: entry.record.accepted_at,
+            metadata,
+            bytes: body.len(),
+            shards: 1,
+            indexed: 0,
+            handed_off: 0,
+            lost: Vec::new(),
+        };
+        self.records.insert(sequence, record);
+
+        let owners = self.owners.borrow().clone();
+        let whole = Shard {
+            sequence,
+            ring: owners.fingerprint(),
+            items: entry.record.items,
+            body,
+            queued_at: Instant::now(),
+        };
+        self.route(whole, &owners);
+    }
+
+    /// Replaces a shard with one for each of its owners.
+    fn route(&mut self, shard: Shard, owners: &OwnershipSnapshot) {
+        let Some((me, ring)) = owners.shared() else {
+            return self.local.push_back(shard);
+        };
+
+        let parts = split_by_owner(&shard.body, ring, |owner| owner as u64);
+        let count = parts.len();
+        for part in parts {
+            let member = &ring.members()[part.bucket as usize];
+            let part = Shard {
+                sequence: shard.sequence,
+                ring: owners.fingerprint(),
+                items: part.items,
+                body: part.body,
+                queued_at: shard.queued_at,
+            };
+            if member == me {
+                self.local.push_back(part);
+            } else {
+                self.outbox.push(member, part);
+            }
+        }
+        self.update(shard.sequence, |record| {
+            record.shards = record.shards + count - 1;
+        });
+    }
+
+    /// Follows the ring, stops waiting for owners that are overdue, and starts the calls that are due.
+    pub(super) fn advance(&mut self) {
+        if self.outbox.is_empty() {
+            return;
+        }
+        let owners = self.owners.borrow_and_update().clone();
+        for shard in self.outbox.take_outdated(owners.fingerprint()) {
+            self.route(shard, &owners);
+        }
+
+        let owner_timeout = if self.common.ctx.services().shutdown().is_draining() {
+            DRAIN_OWNER_TIMEOUT
+        } else {
+            self.routing.owner_timeout
+        };
+        let expired = self.outbox.take_expired(owner_timeout);
+        for shard in expired.into_iter().chain(self.outbox.take_overflow()) {
+            self.routing.counters.failovers.inc_by(shard.items);
+            self.local.push_back(shard);
+        }
+
+        let now = clock::now();
+        self.outbox.send(|shard| {
+            let record = self.records.get(&shard.sequence);
+            record.map_or_else(RequestMetadata::default, |record| record.metadata_at(now))
+        });
+    }
+
+    /// Waits until [`OutgoingSpans::advance`] has work. Cancel-safe.
+    pub(super) async fn wait(outgoing: Option<&mut Self>) -> Result<(), JoinError> {
+        let Some(outgoing) = outgoing.filter(|outgoing| !outgoing.outbox.is_empty()) else {
+            return std::future::pending().await;
+        };
+        let is_full = !outgoing.outbox.has_capacity();
+        let delivered = tokio::select! {
+            biased;
+            delivered = outgoing.outbox.next_delivered() => delivered?,
+            Ok(()) = outgoing.owners.changed() => Vec::new(),
+            () = sleep(OVERFLOW_POLL), if is_full => Vec::new(),
+        };
+
+        for shard in delivered {
+            outgoing.routing.counters.forwarded.inc_by(shard.items);
+            outgoing.update(shard.sequence, |record| {
+                record.shards -= 1;
+                record.handed_off += shard.items;
+            });
+        }
+        Ok(())
+    }
+
+    /// Sends all waiting spans, because the next worker would repeat a partly delivered record.
+    pub(super) async fn flush(&mut self) -> Result<(), JoinError> {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        self.outbox.begin_flush();
+        self.advance();
+        while !self.outbox.is_empty() {
+            let Ok(result) = timeout_at(deadline, Self::wait(Some(&mut *self))).await else {
+                break;
+            };
+            result?;
+            self.advance();
+        }
+        Ok(())
+    }
+
+    /// The caller must index the shard, and later pass its outcome to [`OutgoingSpans::complete`].
+    pub(super) fn take_local(&mut self) -> Option<LocalShard> {
+        let shard = self.local.pop_front()?;
+        let record = self.records.get_mut(&shard.sequence)?;
+        record.shards -= 1;
+        record.indexed += 1;
+        Some(LocalShard {
+            position: wal::Position::from_sequence(shard.sequence),
+            record_bytes: record.bytes,
+            body: shard.body,
+            arrival: record.arrival(),
+        })
+    }
+
+    /// Records the outcome of a local shard. Returns false if its record is not an outgoing one.
+    pub(super) fn complete(&mut self, shard: &PendingRecord) -> bool {
+        self.update(shard.position.sequence(), |record| {
+            record.indexed -= 1;
+            record.lost.extend_from_slice(&shard.lost);
+        })
+    }
+
+    /// Changes a record, and acknowledges it if that completes it. Returns whether it was found.
+    fn update(&mut self, sequence: u64, change: impl FnOnce(&mut OutgoingRecord)) -> bool {
+        let Some(record) = self.records.get_mut(&sequence) else {
+            return false;
+        };
+        change(record);
+        if record.shards == 0 && record.indexed == 0 {
+            if record.handed_off > 0 {
+                record
+                    .lost
+                    .push((SpanOutcome::HandedOff, record.handed_off));
+            }
+            let position = wal::Position::from_sequence(sequence);
+            self.common.acknowledge(&self.queue, position, &record.lost);
+            self.records.remove(&sequence);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    #[test]
+    fn only_delayed_spans_carry_their_arrival() {
+        let at = |second| UNIX_EPOCH + Duration::from_secs(second);
+        let record = OutgoingRecord {
+            accepted_at: at(100),
+            metadata: RequestMetadata::new([("x-team".to_owned(), "a".to_owned())]),
+            bytes: 0,
+            shards: 1,
+            indexed: 0,
+            handed_off: 0,
+            lost: Vec::new(),
+        };
+        assert_eq!(record.metadata_at(at(101)), record.metadata);
+
+        let delayed = record.metadata_at(at(130));
+        assert!(SpanArrival::new(at(130), &delayed).may_precede(110));
+        assert_eq!(SpanArrival::detach(&delayed), record.metadata);
+    }
+}
