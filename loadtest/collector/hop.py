@@ -119,8 +119,8 @@ def measure_cluster(binaries: list[str], pipeline: Pipeline, bodies: list[bytes]
     with run_cluster(binaries, nodes, configurations) as pids, ThreadPoolExecutor(CLIENTS) as pool:
         startup_seconds = sum(map(read_cpu_seconds, pids))
         list(pool.map(partial(send_share, pipeline, nodes, bodies), range(CLIENTS)))
-        peer_bytes = sum(map(read_peer_bytes, nodes))
         backend.wait_until_quiet(6)
+        peer_bytes = sum(map(read_peer_bytes, nodes))
         seconds = sum(map(read_cpu_seconds, pids)) - startup_seconds
         if not backend.bodies or any(read_metric(node, "corten_cluster_failover_items_total") for node in nodes):
             raise RuntimeError("the data did not reach its owners or the backend")

@@ -35,7 +35,7 @@ from workloads import (
 CLIENTS_PER_NODE = 10
 IDLE_SECONDS = 3
 # The sampler makes its first decisions in this time.
-WARM_UP_SECONDS = 2
+WARM_UP_SECONDS = 4
 SEQUENTIAL_REQUESTS = 200
 
 
@@ -52,7 +52,7 @@ TRAFFIC = {
     "histograms": Traffic(replace(SDK_HISTOGRAMS, exporter="prometheusremotewrite"), 30, 12),
     "small-span-batches": Traffic(SDK_SPANS, 20, 30),
     "large-span-batches": Traffic(SDK_SPANS, 500, 4),
-    "sampled-spans": Traffic(WORKLOADS["span-metrics-and-sampling"], 100, 12),
+    "sampled-spans": Traffic(WORKLOADS["span-metrics-and-sampling"], 100, 12, "none"),
     "remote-write": Traffic(REMOTE_WRITE, 2000, 6),
 }
 

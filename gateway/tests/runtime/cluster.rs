@@ -12,6 +12,7 @@ mod push;
 mod quorum;
 mod routing;
 mod scraping;
+mod span_routing;
 mod state;
 mod targets;
 mod tenants;

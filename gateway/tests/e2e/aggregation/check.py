@@ -33,6 +33,8 @@ from workload import PODS, Deployment, run_otlp_job
 SCRAPE_INTERVAL = 3
 INTERVAL = 5
 DELAY = 15
+# A cluster adds this to the delay.
+OUTBOX_DELAY = 1
 
 
 def rule(selector: str, metric_type: str, *arguments: str) -> str:
@@ -209,7 +211,7 @@ def crash(testbed: Testbed) -> None:
     wait_until("the owner holds input", lambda: owner.metric("corten_queue_items.*prometheus.aggregate") > 0)
     time.sleep(1)
     owner.kill()
-    gap = (time.time() - INTERVAL - DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
+    gap = (time.time() - INTERVAL - DELAY - OUTBOX_DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
     time.sleep(DELAY)
     pipeline.finish()
     restarted = check_totals(raw, aggregated, gap)
