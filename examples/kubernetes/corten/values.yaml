@@ -35,7 +35,7 @@ config: |
   	clustering {
   		enabled = true
 
-  		// Tail sampling and service graphs need "trace_id".
+  		// Service graphs need "trace_id". A clustered tail sampler does not.
   		traces_by = "none" // The chart uses "resource" with a pinned image.
   	}
 

@@ -53,8 +53,8 @@ pub struct ClusteringBlock {
     #[attr(default = ShardingKey::Resource)]
     metrics_by: ShardingKey,
     /// The routing key for spans: `trace_id`, `resource`, `service`, or `none` to keep them on the
-    /// node that received them. `trace_id` costs the most, and only tail sampling and service graphs
-    /// need it.
+    /// node that received them. `trace_id` costs the most, and only service graphs and a tail sampler
+    /// without `clustering` need it.
     #[attr(default = ShardingKey::TraceId)]
     traces_by: ShardingKey,
 }
