@@ -110,10 +110,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let shard_router = self.shard_router(&self.outputs()).map(Arc::new);
-        let cluster = self.ctx.services().cluster();
-        let _registration =
-            shard_router.map(|shard_router| cluster.register_handler(self.ctx.id(), shard_router));
+        let shard_router = self.shard_router(&self.outputs());
+        let _registration = shard_router.as_ref().map(ShardRouter::register);
         let grpc = open_listener(&self.ctx, self.grpc()?).await?;
         let http = open_listener(&self.ctx, self.http()?).await?;
         let cors = match &self.arguments.http {
