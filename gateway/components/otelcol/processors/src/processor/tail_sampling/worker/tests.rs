@@ -1,5 +1,7 @@
 //! Tests of the component with a real WAL and a paused clock.
 
+mod cluster;
+
 use std::{
     collections::BTreeMap,
     sync::{atomic::AtomicBool, mpsc},
@@ -81,10 +83,18 @@ struct Fixture {
     _stands_still: mpsc::Sender<()>,
 }
 
+fn open_services(directory: &tempfile::TempDir) -> Services {
+    let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+    services.open(wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap());
+    services
+}
+
 impl Fixture {
     fn new(directory: &tempfile::TempDir, blocks: &str) -> Self {
-        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
+        Self::with_services(open_services(directory), blocks)
+    }
+
+    fn with_services(services: Services, blocks: &str) -> Self {
         let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
         let output = Arc::new(CountingOutput::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();

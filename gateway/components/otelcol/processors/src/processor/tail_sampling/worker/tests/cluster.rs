@@ -1,0 +1,229 @@
+//! Tests of samplers that are connected by real gossip and a mock peer link.
+
+use std::{net::SocketAddr, time::SystemTime};
+
+use chitchat::transport::ChannelTransport;
+use engine::cluster::{
+    ClusterNode, DiskProbe, JoinListing, MinimumSize, NodeEnvironment, OrderTimeout, PeerAck,
+    PeerError, PeerLink, PeerRequest,
+};
+use futures::future::BoxFuture;
+use ring::{Cluster, EncryptedUdp, Key, KeyRing};
+
+use super::*;
+
+const SAMPLER: &str = "otelcol.processor.tail_sampling.x";
+
+#[derive(Default)]
+struct Network {
+    gossip: ChannelTransport,
+    nodes: Mutex<BTreeMap<String, ClusterNode>>,
+    refuses_spans: AtomicBool,
+}
+
+impl PeerLink for Network {
+    fn send<'a>(
+        &'a self,
+        member: &'a str,
+        request: PeerRequest,
+    ) -> BoxFuture<'a, Result<PeerAck, PeerError>> {
+        Box::pin(async move {
+            if request.component == SAMPLER && self.refuses_spans.load(Ordering::Relaxed) {
+                return Err(PeerError::Refused(Refusal::unavailable("peer", "busy")));
+            }
+            let node = self.nodes.lock().get(member).cloned();
+            let node = node.ok_or_else(|| PeerError::Unreachable("not started".to_owned()))?;
+            node.receive(request).await.map_err(PeerError::Refused)
+        })
+    }
+}
+
+impl DiskProbe for Network {
+    fn check(&self, _syncs: bool) -> BoxFuture<'_, Result<(), wal::CommitError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+impl Network {
+    /// Starts node 1, or another one that joins it.
+    async fn start(
+        self: &Arc<Self>,
+        number: u16,
+        wal: &tempfile::TempDir,
+        blocks: &str,
+    ) -> Fixture {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let options = ring::Options {
+            cluster: String::new(),
+            name: number.to_string(),
+            listen: address(number),
+            advertise: None,
+            join: vec![address(1)],
+            peer: None,
+            certificate: None,
+            version: String::new(),
+        };
+        let services = open_services(wal);
+        let environment = NodeEnvironment {
+            cluster_name: String::new(),
+            minimum_size: MinimumSize::default(),
+            balance_interval: Duration::ZERO,
+            order_timeout: OrderTimeout::DEFAULT,
+            join_listing: JoinListing {
+                includes_self: number == 1,
+                others: usize::from(number != 1),
+                failed_lookups: 0,
+            },
+            cluster: Arc::new(Cluster::join(options, &self.gossip).await.unwrap()),
+            transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),
+            link: self.clone(),
+            disk: self.clone(),
+            clock: Arc::new(SystemTime::now),
+            wal: services.wal().clone(),
+            storage: wal.path().to_owned(),
+            tasks: JoinSet::new(),
+        };
+        let node = ClusterNode::alone()
+            .start(environment, services.metrics())
+            .await;
+        services.join(node.clone());
+        self.nodes.lock().insert(number.to_string(), node.clone());
+
+        let blocks =
+            format!("decision_wait = \"1s\"\nclustering {{ enabled = true }}\n{ERRORS}\n{blocks}");
+        let fixture = Fixture::with_services(services, &blocks);
+        node.activate().await;
+        fixture
+    }
+
+    async fn until_shared(&self) {
+        until("all rings are shared", || {
+            let nodes = self.nodes.lock();
+            nodes.values().all(|node| {
+                let owners = node.owners().borrow().clone();
+                owners
+                    .shared()
+                    .is_some_and(|(_, ring)| ring.members().len() == nodes.len())
+            })
+        })
+        .await;
+    }
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    for _ in 0..6000 {
+        if condition() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("timed out waiting until {what}");
+}
+
+fn errors() -> Vec<i64> {
+    (1..=40).map(|trace| -trace).collect()
+}
+
+fn forwarded_spans(fixture: &Fixture) -> u64 {
+    fixture.forwarded().iter().map(|(_, spans)| spans).sum()
+}
+
+fn is_drained(fixture: &Fixture) -> bool {
+    fixture.queue().is_some_and(|stats| stats.items == 0)
+}
+
+#[tokio::test]
+async fn each_span_is_forwarded_once_by_its_owner_also_while_indexing_is_blocked() {
+    for blocks in ["", "num_traces = 1\nblock_on_overflow = true"] {
+        let network = Arc::new(Network::default());
+        let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let first = network.start(1, &wals[0], blocks).await;
+        let second = network.start(2, &wals[1], "").await;
+        network.until_shared().await;
+
+        // The first round never ends, so the first node stays blocked.
+        first.output.is_full.store(true, Ordering::Relaxed);
+        for _ in 0..3 {
+            first.send_as("", &errors()).await;
+        }
+        until("the owner has forwarded all its spans", || {
+            let forwarded = second.forwarded();
+            !forwarded.is_empty() && forwarded.iter().all(|(_, spans)| *spans == 3)
+        })
+        .await;
+
+        first.output.is_full.store(false, Ordering::Relaxed);
+        until("both are drained", || {
+            is_drained(&first) && is_drained(&second)
+        })
+        .await;
+        let mut forwarded = [first.forwarded(), second.forwarded()].concat();
+        forwarded.sort_unstable();
+        assert_eq!(forwarded, Vec::from_iter((1..=40).map(|trace| (trace, 3))));
+
+        let stats = first.queue().unwrap();
+        assert!(stats.balances(), "{stats:?}");
+        assert_eq!(
+            stats.dropped.get("handed_off"),
+            Some(&forwarded_spans(&second))
+        );
+        first.end(true).await;
+        second.end(true).await;
+    }
+}
+
+#[tokio::test]
+async fn spans_that_no_owner_stores_are_decided_locally() {
+    let network = Arc::new(Network::default());
+    network.refuses_spans.store(true, Ordering::Relaxed);
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], "").await;
+    let second = network.start(2, &wals[1], "").await;
+    network.until_shared().await;
+
+    first
+        .send_as("", &[errors(), Vec::from_iter(41..=80)].concat())
+        .await;
+    until("all are decided", || {
+        is_drained(&first) && second.open() == 0
+    })
+    .await;
+    until("all are forwarded", || {
+        forwarded_spans(&first) + forwarded_spans(&second) == 40
+    })
+    .await;
+
+    let routing = first.component.common.routing.clone().unwrap();
+    assert!(routing.counters.failovers.get() > 0 && routing.counters.forwarded.get() == 0);
+    assert!(first.queue().unwrap().balances());
+}
+
+/// Without clustering, a sampler reads outgoing records as earlier versions do.
+#[tokio::test]
+async fn waiting_spans_of_sampled_traces_survive_a_crash_and_a_rollback() {
+    let network = Arc::new(Network::default());
+    network.refuses_spans.store(true, Ordering::Relaxed);
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], "").await;
+    first.send_as("", &errors()).await;
+    until("all are sampled", || is_drained(&first)).await;
+
+    let _second = network.start(2, &wals[1], "").await;
+    network.until_shared().await;
+    // Each round writes a journal page, which completes the one before it.
+    for _ in 0..3 {
+        let before = forwarded_spans(&first);
+        first.send_as("", &errors()).await;
+        until("late spans follow", || forwarded_spans(&first) > before).await;
+    }
+    let output = first.output.clone();
+    first.end(false).await;
+
+    let restarted = Fixture::new(&wals[0], ERRORS);
+    until("all are forwarded", || is_drained(&restarted)).await;
+    let mut spans = output.spans.lock().clone();
+    for (trace, count) in restarted.forwarded() {
+        *spans.entry(trace).or_default() += count;
+    }
+    assert!(spans.values().all(|count| *count >= 4), "{spans:?}");
+}
