@@ -152,7 +152,7 @@ impl ShardRouter {
 
     /// Accepts shards from peers until the returned guard is dropped.
     pub fn register(&self) -> RouterRegistration {
-        let handler = Arc::new(self.clone());
+        let handler = Arc::new(ShardHandler(self.clone()));
         let announce = |key: &WantedKey| self.cluster.announce_key(&self.component, key.clone());
         RouterRegistration {
             _handler: self.cluster.register_handler(&self.component, handler),
@@ -520,15 +520,18 @@ impl ShardRouter {
     }
 }
 
-impl PeerHandler for ShardRouter {
+/// Private, so that a router cannot be registered without announcing its routing key.
+struct ShardHandler(ShardRouter);
+
+impl PeerHandler for ShardHandler {
     fn handle(
         &self,
         request: PeerRequest,
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_> {
         Box::pin(async move {
-            let shard = self.read_peer_shard(request, reservation).await?;
-            self.store_peer_shard(shard).await
+            let shard = self.0.read_peer_shard(request, reservation).await?;
+            self.0.store_peer_shard(shard).await
         })
     }
 
@@ -538,11 +541,11 @@ impl PeerHandler for ShardRouter {
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_> {
         Box::pin(async move {
-            let shard = self.read_peer_shard(request, reservation).await?;
+            let shard = self.0.read_peer_shard(request, reservation).await?;
             // Lets the other shards be validated first, so that the commits follow each other closely
             // enough to share an fsync. It costs a system call and wakes another thread.
             yield_now().await;
-            self.store_peer_shard(shard).await
+            self.0.store_peer_shard(shard).await
         })
     }
 }
