@@ -169,6 +169,9 @@ pub struct SeriesTakeover {
     pub time: u64,
     /// A series that was last seen here before this time may have been on another node since.
     pub stale_before: u64,
+    /// When the routing key of the batch's receiver last changed. State cannot follow a series to
+    /// its new key, so all from before this time is stale.
+    pub key_changed_at: u64,
 }
 
 /// The batch size and timeout that `otelcol.processor.batch` sets for downstream exporters.

@@ -275,6 +275,13 @@ impl ClusterNode {
             .unwrap_or_default()
     }
 
+    /// The same with the last change of a receiver's routing key.
+    pub(crate) fn receiver_takeover(&self, component: &str) -> SeriesTakeover {
+        self.schedule()
+            .map(|schedule| schedule.tenure.receiver_takeover(component))
+            .unwrap_or_default()
+    }
+
     pub(crate) fn handover_times(&self) -> HandoverTimes {
         self.schedule()
             .map(|schedule| schedule.handover_times.clone())

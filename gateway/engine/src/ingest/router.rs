@@ -274,7 +274,7 @@ impl ShardRouter {
     }
 
     async fn store(&self, mut batch: Batch) -> Result<AcceptedBatch, Refusal> {
-        batch.context.takeover = self.cluster.last_takeover();
+        batch.context.takeover = self.cluster.receiver_takeover(&self.component);
         batch.context.is_sharded = self.format.is_routed(batch.signal());
         self.cluster
             .workload()

@@ -1,6 +1,7 @@
 //! Tracks which keys the handovers have moved to this node, and when.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -29,6 +30,16 @@ pub(crate) struct KeyTenure {
     released: u64,
     /// Whether the last ring had other members.
     had_peers: bool,
+    /// By component ID. They outlast the rings that lack them, as during a rollback.
+    routing_keys: Arc<BTreeMap<String, AgreedKey>>,
+}
+
+/// The last routing key that the members agreed on for a receiver.
+#[derive(Clone, Debug)]
+struct AgreedKey {
+    names: Vec<String>,
+    /// When it replaced another key, in Unix nanoseconds, or 0.
+    changed_at: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -60,6 +71,30 @@ impl KeyTenure {
         self.takeover
     }
 
+    /// The last takeover, for the series of one receiver.
+    pub(in crate::cluster) fn receiver_takeover(&self, component: &str) -> SeriesTakeover {
+        let key = self.routing_keys.get(component);
+        SeriesTakeover {
+            key_changed_at: key.map_or(0, |key| key.changed_at),
+            ..self.takeover
+        }
+    }
+
+    fn record_routing_keys(&mut self, ring: &Ring, time: SystemTime) {
+        for (component, names) in ring.layout().routing_keys() {
+            let changed_at = match self.routing_keys.get(component) {
+                Some(known) if known.names == *names => continue,
+                Some(_) => unix_nanoseconds(time),
+                None => 0,
+            };
+            let key = AgreedKey {
+                names: names.clone(),
+                changed_at,
+            };
+            Arc::make_mut(&mut self.routing_keys).insert(component.clone(), key);
+        }
+    }
+
     /// Records that other members may have processed this node's series since this time.
     pub(in crate::cluster) fn record_release(&mut self, time: SystemTime) {
         self.released = unix_nanoseconds(time);
@@ -75,6 +110,7 @@ impl KeyTenure {
         time: SystemTime,
     ) {
         self.record_move(me, old, new, epoch);
+        self.record_routing_keys(new, time);
         // State does not follow a target whose key changes, so it is stale at once.
         if old.is_some_and(|old| changes_zones(old, new)) {
             self.record_release(time);
@@ -86,6 +122,7 @@ impl KeyTenure {
             self.takeover = SeriesTakeover {
                 time: unix_nanoseconds(time),
                 stale_before: self.released,
+                key_changed_at: 0,
             };
         }
         if old.is_some_and(|old| gains_keys(me, new, old)) {
@@ -170,7 +207,7 @@ fn unix_nanoseconds(time: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ring::{Pins, RingLayout, ZoneId};
+    use ring::{Pins, RingLayout, RoutingKeys, ZoneId};
 
     use super::*;
 
@@ -195,8 +232,36 @@ mod tests {
             let expected = SeriesTakeover {
                 time: unix_nanoseconds(at(time)),
                 stale_before: unix_nanoseconds(at(stale_before)),
+                key_changed_at: 0,
             };
             assert_eq!(tenure.last_takeover(), expected, "at {now}");
+        }
+    }
+
+    #[test]
+    fn only_another_routing_key_of_the_receiver_makes_its_state_stale() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let mut tenure = KeyTenure::default();
+        for (now, agreed, changed_at) in [
+            (1, None, 0),
+            (2, Some(("otlp", "resource")), 0),
+            (3, Some(("other", "service")), 0),
+            (4, Some(("otlp", "service")), 4),
+            (5, None, 4),
+            (6, Some(("otlp", "service")), 4),
+            (7, Some(("otlp", "resource")), 7),
+        ] {
+            let keys = agreed.map(|(id, name)| {
+                RoutingKeys::from([(String::from(id), vec![String::from(name)])])
+            });
+            let layout = Ring::new(["a", "b"].map(String::from)).layout().clone();
+            let ring = Ring::from_layout(layout.with_routing_keys(keys));
+            tenure.record_handover("a", None, &ring, now, at(now));
+            assert_eq!(
+                tenure.receiver_takeover("otlp").key_changed_at,
+                unix_nanoseconds(at(changed_at)),
+                "at {now}"
+            );
         }
     }
 

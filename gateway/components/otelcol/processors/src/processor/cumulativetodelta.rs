@@ -326,6 +326,7 @@ impl Component {
         // With "keep", an evicted series would send its whole total again.
         if self.initial_value != InitialValue::Keep {
             self.state.tenants.forget_moved(&batch.context);
+            self.state.tenants.forget_rekeyed(&batch.context);
         }
 
         // Other members may have owned any key before this process started.

@@ -156,6 +156,7 @@ impl Component {
         if ring_key.is_none() {
             self.tenants.forget_moved(&batch.context);
         }
+        self.tenants.forget_rekeyed(&batch.context);
         // A connector's series are per node, so they begin again at every restart and scale-out.
         let is_per_node = ring_key.is_none() && self.ctx.services().cluster().is_clustered();
         let requires_order = self.requires_order;

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, BatchContext, Consumer, Refusal, StagedWrites, Tenant, offload},
+    batch::{Batch, BatchContext, BatchRouting, Consumer, Refusal, StagedWrites, Tenant, offload},
     graph::ComponentContext,
 };
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ struct TenantSeries<S> {
     series: Arc<Mutex<S>>,
     /// The limit of the last takeover that was applied.
     stale_before: u64,
+    /// The last change of a routing key that was applied.
+    key_changed_at: u64,
 }
 
 impl<S> Default for TenantStates<S> {
@@ -69,6 +71,20 @@ impl<S: ExpiringState> TenantStates<S> {
         {
             state.stale_before = stale_before;
             state.series.lock().forget_unkeyed(stale_before);
+        }
+    }
+
+    /// Evicts the tenant's series once per change of the routing key. Otherwise a series that returns
+    /// to its previous key would continue from state that another node has superseded.
+    pub(super) fn forget_rekeyed(&self, context: &BatchContext) {
+        let changed_at = context.takeover.key_changed_at;
+        if matches!(context.routing, BatchRouting::Key(_))
+            && changed_at > 0
+            && let Some(state) = self.0.lock().get_mut(&context.tenant)
+            && state.key_changed_at < changed_at
+        {
+            state.key_changed_at = changed_at;
+            state.series.lock().forget(changed_at);
         }
     }
 

@@ -202,6 +202,7 @@ async fn increase_on_another_node_is_not_counted_again() {
     let takeover = SeriesTakeover {
         time: start + 4,
         stale_before: start + 2,
+        key_changed_at: 0,
     };
     assert_eq!(send("stays", 4, 5, takeover).await, "stays{}=+1");
     for name in ["returns", "arrives"] {
@@ -211,6 +212,30 @@ async fn increase_on_another_node_is_not_counted_again() {
     // A sender that lags behind loses its baseline only once.
     assert_eq!(send("lags", 1, 0, takeover).await, "");
     assert_eq!(send("lags", 2, 1, takeover).await, "lags{}=+1");
+}
+
+#[tokio::test]
+async fn increase_under_another_routing_key_is_not_counted_again() {
+    let fixture = Fixture::new("");
+    fixture.send(total_batch("first", 1, 1)).await.unwrap();
+    let start = clock::nanoseconds();
+    let send = async |value: i64, time: u64, key_changed_at: u64| {
+        let mut point = point(&[], value, start + time);
+        point.start_time_unix_nano = start;
+        let mut batch = metrics(vec![sum("returns", CUMULATIVE, true, vec![point])]);
+        let key = engine::cluster::RingKey::from_hash(1);
+        batch.context.routing = engine::batch::BatchRouting::Key(key);
+        batch.context.takeover = SeriesTakeover {
+            time: key_changed_at,
+            stale_before: 0,
+            key_changed_at,
+        };
+        let output = fixture.send(batch).await.unwrap();
+        output.split('@').next().unwrap().to_owned()
+    };
+    assert_eq!(send(3, 1, 0).await, "returns{}=+3");
+    assert_eq!(send(100, 5, start + 4).await, "");
+    assert_eq!(send(102, 6, start + 4).await, "returns{}=+2");
 }
 
 #[tokio::test]

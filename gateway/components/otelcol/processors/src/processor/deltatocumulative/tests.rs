@@ -54,6 +54,13 @@ async fn deltas_are_accumulated() {
     returned.context.takeover.stale_before = u64::MAX;
     second.consume(returned).await.unwrap();
     assert_eq!(output.taken.lock().remove(0), "a{}=1@9");
+    // So does one that was under another routing key.
+    let mut rekeyed = metrics(vec![sum("a", DELTA, true, vec![point(&[], 2, 10)])]);
+    let key = engine::cluster::RingKey::from_hash(1);
+    rekeyed.context.routing = engine::batch::BatchRouting::Key(key);
+    rekeyed.context.takeover.key_changed_at = u64::MAX;
+    second.consume(rekeyed).await.unwrap();
+    assert_eq!(output.taken.lock().remove(0), "a{}=2@10");
     // Other metrics pass through unchanged.
     let others = metrics(vec![
         sum("total", CUMULATIVE, true, vec![point(&[], 3, 1)]),
