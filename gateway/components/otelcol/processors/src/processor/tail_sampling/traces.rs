@@ -577,6 +577,23 @@ impl TraceTable {
         }
     }
 
+    /// Caches the decisions of a round, before which all records up to `covered` were indexed.
+    pub(super) fn remember_round(
+        &mut self,
+        decisions: &[(TraceId, TraceDecision)],
+        covered: wal::Position,
+        second: u32,
+    ) {
+        let is_replaying = covered < self.recovered.done;
+        for (id, decision) in decisions {
+            // Its spans in the rest of the replay must not count as forwarded by an earlier run.
+            if is_replaying && decision.is_sampled {
+                self.recovered.undone.insert(*id);
+            }
+            self.remember(*id, *decision, second);
+        }
+    }
+
     /// Returns the state of a trace, if it is known.
     pub(super) fn trace_status(&self, id: &TraceId, now: Instant) -> Option<TraceStatus> {
         if let Some(trace) = self.open.get(id).filter(|trace| trace.is_undecided()) {

@@ -480,9 +480,8 @@ impl SamplingWorker {
         let second = unix_second(support::clock::now());
         let decisions = self.evaluate(&mut due);
         // They apply to the late spans that are indexed during the job.
-        for (id, decision) in &decisions {
-            self.traces.remember(*id, *decision, second);
-        }
+        let (covered, read) = (self.covered_position(), self.read);
+        self.traces.remember_round(&decisions, covered, second);
         let mut selection = SpanSelection::new(&self.traces, false);
         for (id, trace) in &due {
             if trace.end == Some(SpanOutcome::Forwarded) {
@@ -493,7 +492,6 @@ impl SamplingWorker {
         self.job_traces = due.len();
 
         let (sender, journal) = (self.sender(), self.journal.clone());
-        let (covered, read) = (self.covered_position(), self.read);
         self.job.spawn(async move {
             let mut journal = journal.lock().await;
             match journal.record(covered, &decisions).await {

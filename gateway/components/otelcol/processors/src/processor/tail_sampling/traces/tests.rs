@@ -258,6 +258,23 @@ fn spans_forwarded_before_restart_are_not_repeated() {
 }
 
 #[test]
+fn trace_that_is_sampled_during_a_replay_keeps_its_later_spans() {
+    let recovered = RecoveredDecisions {
+        done: at(2),
+        ..RecoveredDecisions::default()
+    };
+    let mut fixture = Fixture::after(RULES, recovered);
+    assert_eq!(fixture.ingest(&[1]), None);
+    assert_eq!(fixture.numbers(30), [1]);
+    fixture
+        .traces
+        .remember_round(&[decision(1, true)], at(1), 0);
+
+    assert_eq!(fixture.ingest(&[1]), None);
+    assert_eq!(fixture.numbers(0), [1]);
+}
+
+#[test]
 fn oversized_trace_is_decided_immediately() {
     let rules = DecisionSettings {
         bytes_max: Some(200),
