@@ -139,6 +139,15 @@ impl Outbox {
         self.release(shards)
     }
 
+    /// Cancels all calls, and removes all shards. Members may have stored those that were in flight.
+    pub fn take_all(&mut self) -> Vec<Shard> {
+        self.calls = JoinSet::new();
+        self.wake_at = None;
+        let queues = self.members.drain();
+        let shards = queues.flat_map(|(_, queue)| queue.into_shards()).collect();
+        self.release(shards)
+    }
+
     /// Stops waiting between calls, because the component is about to stop.
     pub fn begin_flush(&mut self) {
         self.is_flushing = true;

@@ -29,8 +29,8 @@ fn configuration(decision_wait: &str) -> String {
         .replace("[\"ERROR\"]", "[\"ERROR\", \"OK\"]")
 }
 
-/// Two nodes, of which the first receives all spans.
-struct SamplerPair {
+/// Nodes of which the first receives all spans.
+struct SamplerNodes {
     cluster: TestCluster,
     nodes: Vec<TestNode>,
     receiver: SocketAddr,
@@ -38,26 +38,26 @@ struct SamplerPair {
     _tasks: JoinSet<()>,
 }
 
-impl SamplerPair {
-    async fn start(configuration: &str) -> Self {
-        let free = ports::free(3).unwrap();
+impl SamplerNodes {
+    async fn start(count: usize, configuration: &str) -> Self {
+        let free = ports::free(count + 1).unwrap();
         let (out, grpc) = free.split_first().unwrap();
         let mut tasks = JoinSet::new();
         let arrived = traces::backend(*out, &mut tasks).await;
-        let cluster = TestCluster::new(2, configuration);
+        let cluster = TestCluster::new(count, configuration);
         let launch = |index: usize| {
             let environment = [("GRPC", grpc[index]), ("BACKEND", *out)]
                 .map(|(name, address)| (name.to_owned(), address.to_string().into()));
             cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
         };
-        let mut nodes = vec![launch(0), launch(1)];
+        let mut nodes: Vec<_> = (0..count).map(launch).collect();
         for node in &mut nodes {
             node.ready().await;
         }
         until_active(&nodes).await;
         for node in &nodes {
-            until("the ring has both nodes", async || {
-                node.metric("corten_cluster_ring_members").await == 2.0
+            until("the ring has all nodes", async || {
+                node.metric("corten_cluster_ring_members").await == count as f64
             })
             .await;
         }
@@ -90,47 +90,47 @@ impl SamplerPair {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_of_a_paused_owner_are_acknowledged_and_survive_a_kill() {
-    let mut pair = SamplerPair::start(&configuration("1s")).await;
-    pair.nodes[1].process.pause().await.unwrap();
-    pair.send().await;
-    assert_eq!(pair.nodes[0].metric(FORWARDED).await, 0.0);
+    let mut samplers = SamplerNodes::start(2, &configuration("1s")).await;
+    samplers.nodes[1].process.pause().await.unwrap();
+    samplers.send().await;
+    assert_eq!(samplers.nodes[0].metric(FORWARDED).await, 0.0);
 
-    pair.nodes[0].process.kill().await.unwrap();
-    pair.nodes[1].process.resume().unwrap();
-    pair.nodes[0].process.restart().unwrap();
-    pair.until_delivered().await;
+    samplers.nodes[0].process.kill().await.unwrap();
+    samplers.nodes[1].process.resume().unwrap();
+    samplers.nodes[0].process.restart().unwrap();
+    samplers.until_delivered().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_node_hands_off_waiting_and_undecided_spans() {
-    let mut pair = SamplerPair::start(&configuration("1h")).await;
-    pair.send().await;
-    pair.nodes[0].process.terminate(TIMEOUT).await.unwrap();
+    let mut samplers = SamplerNodes::start(2, &configuration("1h")).await;
+    samplers.send().await;
+    samplers.nodes[0].process.terminate(TIMEOUT).await.unwrap();
     until("the other node has all traces", async || {
-        pair.nodes[1].metric(UNDECIDED).await == TRACES as f64
+        samplers.nodes[1].metric(UNDECIDED).await == TRACES as f64
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reload_sends_no_span_to_its_owner_again() {
-    let pair = SamplerPair::start(&configuration("1h")).await;
-    pair.send().await;
+    let samplers = SamplerNodes::start(2, &configuration("1h")).await;
+    samplers.send().await;
     until("each trace is on its owner", async || {
-        let local = pair.nodes[0].metric(UNDECIDED).await;
-        local + pair.nodes[0].metric(FORWARDED).await == TRACES as f64
+        let local = samplers.nodes[0].metric(UNDECIDED).await;
+        local + samplers.nodes[0].metric(FORWARDED).await == TRACES as f64
     })
     .await;
-    let forwarded = pair.nodes[0].metric(FORWARDED).await;
+    let forwarded = samplers.nodes[0].metric(FORWARDED).await;
     assert!(forwarded > 0.0);
 
-    pair.cluster.set_configuration(&configuration("1s"));
-    for node in &pair.nodes {
+    samplers.cluster.set_configuration(&configuration("1s"));
+    for node in &samplers.nodes {
         node.get("/-/reload").await;
     }
-    pair.until_delivered().await;
+    samplers.until_delivered().await;
     until("the owner has accepted each span once", async || {
-        pair.nodes[1].metric(ACCEPTED).await == forwarded
+        samplers.nodes[1].metric(ACCEPTED).await == forwarded
     })
     .await;
 }
@@ -138,9 +138,41 @@ async fn reload_sends_no_span_to_its_owner_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_that_their_owner_refuses_are_decided_locally() {
     let only_first = "enabled = sys.env(\"NODE\") == \"node-0\"";
-    let pair = SamplerPair::start(&configuration("1s").replace("enabled = true", only_first)).await;
-    pair.send().await;
-    pair.until_delivered().await;
-    assert!(pair.nodes[0].metric(FAILOVERS).await > 0.0);
-    assert_eq!(pair.nodes[0].metric(FORWARDED).await, 0.0);
+    let samplers = SamplerNodes::start(
+        2,
+        &configuration("1s").replace("enabled = true", only_first),
+    )
+    .await;
+    samplers.send().await;
+    samplers.until_delivered().await;
+    assert!(samplers.nodes[0].metric(FAILOVERS).await > 0.0);
+    assert_eq!(samplers.nodes[0].metric(FORWARDED).await, 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reload_repeats_no_spans_while_another_owner_refuses_its_own() {
+    let not_third = |decision_wait| {
+        let enabled = "enabled = sys.env(\"NODE\") != \"node-2\"";
+        configuration(decision_wait).replace("enabled = true", enabled)
+    };
+    let samplers = SamplerNodes::start(3, &not_third("1h")).await;
+    let target = ClientTarget::new(OtlpProtocol::Grpc, samplers.receiver.to_string());
+    let request = traces::request_of((0..TRACES).map(|trace| traces::span(trace, 0)).collect());
+    let outcome = OtlpClient::new(target).send(&request).await;
+    assert!(matches!(outcome, SendOutcome::Acked { .. }));
+    until("the second node has its spans", async || {
+        samplers.nodes[0].metric(FORWARDED).await > 0.0
+    })
+    .await;
+    let forwarded = samplers.nodes[0].metric(FORWARDED).await;
+
+    samplers.cluster.set_configuration(&not_third("1s"));
+    for node in &samplers.nodes {
+        node.get("/-/reload").await;
+    }
+    samplers.until_delivered().await;
+    until("the owner has accepted each span once", async || {
+        samplers.nodes[1].metric(ACCEPTED).await == forwarded
+    })
+    .await;
 }

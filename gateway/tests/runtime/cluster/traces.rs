@@ -116,11 +116,15 @@ pub(crate) async fn backend(address: SocketAddr, tasks: &mut JoinSet<()>) -> Arr
 
 /// A request with one span of a trace.
 pub(crate) fn request(trace: u64, number: u64) -> PreparedBody {
+    request_of(vec![span(trace, number)])
+}
+
+pub(crate) fn span(trace: u64, number: u64) -> Span {
     let has_error = trace.is_multiple_of(ERRORS) && trace % SPANS == number;
     // An all-zero ID is invalid.
     let mut trace_id = (trace + 1).to_le_bytes().to_vec();
     trace_id.extend((trace + 1).to_be_bytes());
-    let span = Span {
+    Span {
         trace_id,
         span_id: (number + 1).to_be_bytes().to_vec(),
         status: Some(Status {
@@ -128,9 +132,12 @@ pub(crate) fn request(trace: u64, number: u64) -> PreparedBody {
             ..Status::default()
         }),
         ..Span::default()
-    };
+    }
+}
+
+pub(crate) fn request_of(spans: Vec<Span>) -> PreparedBody {
     let scope_spans = vec![ScopeSpans {
-        spans: vec![span],
+        spans,
         ..ScopeSpans::default()
     }];
     let resource_spans = vec![ResourceSpans {

@@ -73,6 +73,11 @@ impl MemberQueue {
         shards
     }
 
+    pub(super) fn into_shards(self) -> impl Iterator<Item = Shard> {
+        let in_flight = self.in_flight.into_iter().map(|(_, shard)| shard);
+        in_flight.chain(self.waiting)
+    }
+
     fn pop(&mut self) -> Option<Shard> {
         let shard = self.waiting.pop_front()?;
         self.waiting_bytes -= shard.body.len();

@@ -131,6 +131,16 @@ async fn outbox_wakes_its_worker_for_a_retry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn all_shards_include_those_in_flight() {
+    let mut outbox = outbox(Signal::Traces);
+    outbox.push("a", shard(1, 1));
+    outbox.send(no_metadata);
+    outbox.push("a", shard(2, 1));
+    assert_eq!(sequences(outbox.take_all()), [1, 2]);
+    assert!(outbox.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn shards_expire_by_their_own_age() {
     let mut outbox = outbox(Signal::Traces);
     outbox.push("a", shard(1, 1));

@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use engine::{
     batch::{
-        self, Batch, BatchContext, Consumer, MemoryReservation, OtlpPayload, QueueKey,
-        QueueLocation, Refusal, StagedWrites,
+        self, Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, OtlpPayload,
+        QueueKey, QueueLocation, Refusal, StagedWrites,
     },
     cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest, Ring, RingKey},
     graph::{ComponentContext, ComponentError},
@@ -115,6 +115,11 @@ impl SpanRouting {
         Ok(staged)
     }
 
+    /// Commits spans from this node's queue to it again, for their current owners.
+    pub(super) async fn requeue(&self, batch: Batch) -> Result<(), Refusal> {
+        self.intake.submit(self, batch).await.map(drop)
+    }
+
     /// The partitions of a shared log bring the spans of a trace together instead.
     fn is_replicated(&self, batch: &Batch) -> bool {
         self.ctx.services().shared_log().get().is_some_and(|log| {
@@ -140,6 +145,12 @@ impl SpanRouting {
     fn record_load(&self, batch: &Batch) {
         let workload = self.ctx.services().cluster().workload();
         workload.add(batch.payload.uncompressed_bytes());
+    }
+}
+
+impl Consumer for SpanRouting {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(self.stage(batch))
     }
 }
 

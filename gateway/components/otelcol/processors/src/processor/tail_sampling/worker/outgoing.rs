@@ -9,9 +9,11 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{QueueKey, RequestMetadata},
+    batch::{Batch, BatchContext, OtlpPayload, QueueKey, RequestMetadata, Tenant},
     cluster::OwnershipSnapshot,
 };
+use futures::future::join_all;
+use protos::Signal;
 use support::{
     clock,
     outbox::{Outbox, Shard},
@@ -34,7 +36,7 @@ use super::{
 /// The wait for an owner while the process shuts down.
 const DRAIN_OWNER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a stopping worker sends. Its successor repeats the records that are not complete.
+/// How long a stopping worker sends. It leaves the other spans to its successor.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a full outbox is checked for a member that has fallen behind.
@@ -65,7 +67,7 @@ impl OutgoingRecord {
         if age < ROUTING_DELAY {
             return self.metadata.clone();
         }
-        self.arrival().attach(&self.metadata)
+        self.arrival().attach(&SpanArrival::detach(&self.metadata))
     }
 }
 
@@ -81,6 +83,7 @@ pub(super) struct LocalShard {
 pub(super) struct OutgoingSpans {
     common: Arc<SharedState>,
     routing: Arc<SpanRouting>,
+    tenant: Tenant,
     queue: wal::Queue,
     owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     outbox: Outbox,
@@ -100,6 +103,7 @@ impl OutgoingSpans {
         Some(Self {
             routing: common.routing.clone()?,
             common: common.clone(),
+            tenant: key.tenant.clone(),
             queue: queue.clone(),
             owners: common.ctx.services().cluster().owners(),
             outbox: Outbox::new(&common.ctx, key),
@@ -251,7 +255,56 @@ impl OutgoingSpans {
             result?;
             self.advance();
         }
+        self.requeue_undelivered().await;
         Ok(())
+    }
+
+    /// Replaces each partly delivered record with one that has only its other spans. One slow owner
+    /// would otherwise make the next worker send all spans of that time again.
+    async fn requeue_undelivered(&mut self) {
+        let mut undelivered: BTreeMap<u64, Vec<Shard>> = BTreeMap::new();
+        let waiting = self.outbox.take_all();
+        for shard in waiting.into_iter().chain(self.local.drain(..)) {
+            undelivered.entry(shard.sequence).or_default().push(shard);
+        }
+
+        let now = clock::now();
+        let mut commits = Vec::new();
+        for (sequence, shards) in undelivered {
+            // Indexed spans have no other copy than their record.
+            let record = self.records.get(&sequence);
+            let Some(record) = record.filter(|it| it.handed_off > 0 && it.indexed == 0) else {
+                continue;
+            };
+            let spans: u64 = shards.iter().map(|shard| shard.items).sum();
+            let bodies: Vec<Bytes> = shards.into_iter().map(|shard| shard.body).collect();
+            let batch = Batch {
+                context: BatchContext {
+                    tenant: self.tenant.clone(),
+                    metadata: record.metadata_at(now),
+                    ..BatchContext::default()
+                },
+                payload: OtlpPayload::plain(Signal::Traces, spans, protos::merge(&bodies)).into(),
+            };
+            let routing = self.routing.clone();
+            commits.push(async move { (sequence, spans, routing.requeue(batch).await) });
+        }
+
+        let mut last_refusal = None;
+        for (sequence, spans, result) in join_all(commits).await {
+            if let Err(refusal) = result {
+                last_refusal = Some(refusal);
+                continue;
+            }
+            self.update(sequence, |record| {
+                record.shards = 0;
+                record.handed_off += spans;
+            });
+        }
+        if let Some(refusal) = last_refusal {
+            let component = self.common.ctx.id();
+            tracing::warn!(%component, "failed to requeue spans that wait for their owner; other owners may receive duplicates: {refusal}");
+        }
     }
 
     /// The caller must index the shard, and later pass its outcome to [`OutgoingSpans::complete`].
