@@ -6,6 +6,7 @@
 //! ```
 
 mod backlog;
+mod component_lifetime;
 mod dedup;
 mod intake;
 mod minority;
@@ -14,7 +15,6 @@ mod routing_counters;
 mod split_context;
 
 pub use backlog::InputBacklog;
-pub(crate) use backlog::remove_worker_state;
 pub use dedup::REQUEST_ID_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{RouterRegistration, ShardFormat, ShardRouter};

@@ -2,8 +2,8 @@
 //! metrics.
 
 mod backend_address;
-mod component_lifetime;
 mod configured;
+mod dead_letter_limits;
 mod fan_out;
 mod outage_log;
 mod problems;
@@ -33,6 +33,7 @@ pub use backend_address::{
     AddressDifference, AddressDigest, AddressScope, BackendAddress, RecordRules, basic_user,
 };
 pub use configured::ConfiguredComponents;
+pub(crate) use dead_letter_limits::{limit_dead_letters, limit_stored_dead_letters};
 pub use fan_out::{FanOutRegistry, SharedRequest};
 pub use outage_log::OutageLog;
 pub use problems::{NodeProblem, ProblemId, ProblemKind, ProblemProbe, ProblemSeverity};
@@ -46,7 +47,6 @@ pub use state_budget::StateBudget;
 use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
-    delivery::DeadLetters,
     ledger::Ledger,
     net::{AdminAuth, ListenerRegistry},
     storage,
@@ -193,7 +193,7 @@ impl Services {
     pub fn open(&self, wal: wal::Wal) {
         storage::register_metrics(&wal, &self.metrics);
         self.shared.ledger.follow(wal.clone());
-        DeadLetters::new(wal.clone()).limit_existing();
+        limit_stored_dead_letters(&wal);
         let already = self.shared.wal.set(wal).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }

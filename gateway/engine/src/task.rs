@@ -1,14 +1,18 @@
-//! Starts tokio tasks with erased types.
+//! Starts tokio tasks with erased types, and measures their CPU time.
 //!
 //! tokio compiles its task machinery again for each type of future or closure. These functions
 //! share one copy, at the cost of boxing.
+
+mod worker_cpu;
 
 use std::any::Any;
 
 use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
-use crate::telemetry::WorkerClock;
+pub(crate) use self::worker_cpu::SecondsCounter;
+use self::worker_cpu::WorkerClock;
+pub use self::worker_cpu::{WorkerClocks, thread_cpu_time};
 
 type AnyOutput = Box<dyn Any + Send>;
 

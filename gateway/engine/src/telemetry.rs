@@ -12,7 +12,6 @@ mod metrics;
 mod metrics_endpoints;
 pub mod redact;
 mod spans;
-mod worker_cpu;
 
 pub use aliases::{CollectorNames, CollectorSample};
 pub use classic::{CLASSIC, classic, wants_open_metrics};
@@ -26,5 +25,3 @@ pub use metrics_endpoints::{
     MetricsFuture, ScrapeQuery, TIMEOUT_HEADER,
 };
 pub use spans::{SERVICE_NAME, Sampling, SpanSubscription, TracingHandle, is_sampled, resource};
-pub(crate) use worker_cpu::WorkerClock;
-pub use worker_cpu::{WorkerClocks, measure_worker, thread_cpu_time};

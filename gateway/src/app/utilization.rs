@@ -5,7 +5,7 @@
 
 use std::{num::NonZeroUsize, sync::atomic::AtomicU64, time::Duration};
 
-use engine::telemetry::WorkerClocks;
+use engine::task::WorkerClocks;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::time::{Instant, sleep};
 

@@ -12,6 +12,7 @@ const READING_MS_MAX: i64 = 50;
 
 /// Both clocks of the host at one moment. Their difference changes only if the wall clock is set.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct ClockReading {
     /// Milliseconds since the host booted. Unlike an `Instant`, it is comparable between processes.
     pub uptime_ms: i64,
@@ -22,6 +23,11 @@ pub struct ClockReading {
 impl ClockReading {
     /// A smaller change of the difference is not a step until it has added up to this.
     pub const STEP_MS_MIN: i64 = 1000;
+
+    /// A reading with these values.
+    pub fn new(uptime_ms: i64, wall_ms: i64) -> Self {
+        Self { uptime_ms, wall_ms }
+    }
 
     /// Reads both clocks.
     pub fn now() -> Self {

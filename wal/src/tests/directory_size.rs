@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::{append, next, number};
 use crate::{CommitError, Options, Outcome, Policy, Pool, Queue, QueueLimits, Reader, Wal};
@@ -175,7 +177,6 @@ fn directory_stays_near_a_small_budget() {
 /// `CORTEN_WAL_BUDGET_MIB` sets the budget, and `CORTEN_WAL_OUTAGES` limits the scenarios.
 #[test]
 #[ignore = "writes several times the budget"]
-#[expect(clippy::print_stdout)]
 fn directory_exceeds_its_budget_by_at_most_a_tenth_and_96_mib() {
     let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let budget: u64 = setting("CORTEN_WAL_BUDGET_MIB", 400) << 20;

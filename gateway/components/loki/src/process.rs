@@ -380,10 +380,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
-        let work = |key, queue, stop| {
-            let worker = TenantWorker::new(self.clone(), key, queue);
-            engine::telemetry::measure_worker(&self.ctx, worker.run(stop))
-        };
+        let work = |key, queue, stop| TenantWorker::new(self.clone(), key, queue).run(stop);
         tokio::select! {
             result = self.queues.backlog.run(stop, work) => result,
             never = self.queues.prune_periodically() => match never {},

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-pub use engine::telemetry::thread_cpu_time;
+pub use engine::task::thread_cpu_time;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures::TryFutureExt;
 use parking_lot::Mutex;
+use prometheus_client::metrics::family::Family;
 use tokio::{
     sync::Notify,
     task::{JoinError, JoinSet},
@@ -29,6 +30,7 @@ use crate::{
     graph::{ComponentContext, ComponentError},
     ledger::DEAD_LETTERED,
     services::QueueCharge,
+    task::{SecondsCounter, WorkerClocks},
 };
 
 /// A component is crowded if more workers than this keep exporting series, or if new tenants are about
@@ -133,6 +135,7 @@ impl InputBacklog {
 
         let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
+        let clocks = self.ctx.services().shared_state::<WorkerClocks>();
         let mut next_round =
             Instant::now() + self.ctx.services().sweep_interval().min(RESCAN_INTERVAL);
         let worker_error =
@@ -144,7 +147,8 @@ impl InputBacklog {
                 let queue = self.queues.lock().get(&key).cloned();
                 if let Some(queue) = queue.filter(|_| !running.contains_key(&key)) {
                     let worker = RunningWorker::new(queue.clone(), stop.child_token());
-                    let work = work(key.clone(), queue, worker.stop.clone());
+                    let work = Box::pin(work(key.clone(), queue, worker.stop.clone()));
+                    let work = clocks.measure(self.worker_cpu_seconds(), work);
                     running.insert(key.clone(), worker);
                     workers.spawn(work.map_ok(|()| key));
                 }
@@ -304,6 +308,15 @@ impl InputBacklog {
         for name in names.filter(|name| is_unused(name)) {
             wal.remove_counter(&name, None);
         }
+    }
+
+    fn worker_cpu_seconds(&self) -> SecondsCounter {
+        let totals: Family<[(&str, String); 1], SecondsCounter> = self.ctx.services().metrics().family(
+            "corten_worker_cpu_seconds",
+            "CPU time used by the workers of a stateful component, which has one worker for each tenant and signal",
+        );
+        let labels = [("component_id", self.ctx.id().to_string())];
+        totals.get_or_create(&labels).clone()
     }
 
     /// The queue of a signal and a tenant, which is opened on first use.
@@ -476,7 +489,7 @@ impl Consumer for InputBacklog {
 }
 
 /// Removes the journal and the counters of a queue that was removed after its component.
-pub(crate) async fn remove_worker_state(wal: &wal::Wal, queue: &str) {
+pub(super) async fn remove_worker_state(wal: &wal::Wal, queue: &str) {
     let Some((component, key)) = QueueKey::parse(queue) else {
         return;
     };

@@ -124,7 +124,7 @@ impl QueueLockRegistry {
         self.handoff_profiles.lock().insert(name, profile);
     }
 
-    pub(super) fn remove_addresses(&self, destinations: &HashSet<String>) {
+    pub(crate) fn remove_addresses(&self, destinations: &HashSet<String>) {
         // The destinations of a load balancer share the entry `COMPONENT#`.
         let is_listed = |name: &str| destinations.contains(name.trim_end_matches('#'));
         self.handoff_profiles

@@ -145,8 +145,7 @@ impl graph::Component for Component {
         }
 
         let workers = self.queues.backlog.run(stop, |key, queue, idle| {
-            let worker = TenantWorker::run(aggregator.clone(), key, queue, idle);
-            engine::telemetry::measure_worker(&self.ctx, worker)
+            TenantWorker::run(aggregator.clone(), key, queue, idle)
         });
         let Some(transfer) = &self.transfer else {
             aggregator.presence.resume_alone(aggregator.presence.now());

@@ -65,10 +65,7 @@ mod tests {
     const DAY: i64 = 86_400_000;
 
     fn reading(uptime_ms: i64, error: i64) -> ClockReading {
-        ClockReading {
-            uptime_ms,
-            wall_ms: 20_000 * DAY + uptime_ms + error,
-        }
+        ClockReading::new(uptime_ms, 20_000 * DAY + uptime_ms + error)
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::{
         dead_letters_of, has_capped_letters, parse_dead_letters_name,
     },
     boxed,
-    services::Services,
+    services::{Services, limit_dead_letters},
 };
 
 /// The most capped queues of a destination, and the most other ones. Further tenants share the queue without a tenant.
@@ -314,15 +314,6 @@ impl DeadLetters {
         self.queue(destination, tenant, are_capped).await
     }
 
-    /// Applies the limits to the letters of an earlier run.
-    pub(crate) fn limit_existing(&self) {
-        for name in self.wal.queue_names(|name| dead_letters_of(name).is_some()) {
-            if let Some(queue) = self.wal.find_queue(&name) {
-                limit_queue(&queue);
-            }
-        }
-    }
-
     async fn queue(
         &self,
         destination: &str,
@@ -345,21 +336,8 @@ impl DeadLetters {
         }
 
         let queue = open_queue(&self.wal, name).await?;
-        limit_queue(&queue);
+        limit_dead_letters(&queue);
         Ok(queue)
-    }
-}
-
-/// Makes a queue of dead letters yield to live data, and applies the cap if its name has one.
-fn limit_queue(queue: &wal::Queue) {
-    let Some(destination) = dead_letters_of(queue.name()) else {
-        return;
-    };
-    let pool = wal::Pool::Destination(destination.into());
-    if has_capped_letters(queue.name()) {
-        queue.make_capped(pool);
-    } else {
-        queue.make_expendable(pool);
     }
 }
 
@@ -586,7 +564,7 @@ mod tests {
         store.wal.close();
 
         let store = open_store(&directory, BUDGET);
-        store.limit_existing();
+        crate::services::limit_stored_dead_letters(&store.wal);
         while scan_origins(&store, "a").await.len() > 21 {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }

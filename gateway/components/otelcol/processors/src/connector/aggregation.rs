@@ -143,10 +143,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key, queue, stop| {
-            let worker = AggregationWorker::run(self.shared.clone(), key, queue, stop);
-            engine::telemetry::measure_worker(&self.shared.ctx, worker)
-        };
+        let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
         let queues = self.shared.backlog.queues.run(stop, work);
         let transfer = self.shared.transfer.as_ref();
         let mut workers = pin!(SpanTransfer::run_alongside(transfer, queues));

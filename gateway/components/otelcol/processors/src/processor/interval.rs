@@ -172,10 +172,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key, queue, stop| {
-            let worker = IntervalWorker::run(self.shared.clone(), key, queue, stop);
-            engine::telemetry::measure_worker(&self.shared.ctx, worker)
-        };
+        let work = |key, queue, stop| IntervalWorker::run(self.shared.clone(), key, queue, stop);
         self.backlog.run(stop, work).await
     }
 }

@@ -288,8 +288,6 @@ impl graph::Component for Component {
                     .await
             }
         };
-        let work =
-            |key, queue, stop| engine::telemetry::measure_worker(&self.ctx, work(key, queue, stop));
         let workers = self.common.backlog.queues.run(stop, work);
         SpanTransfer::run_alongside(self.common.transfer.as_ref(), workers).await
     }

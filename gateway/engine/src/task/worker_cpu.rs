@@ -10,12 +10,10 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use prometheus_client::metrics::{counter::Counter, family::Family};
+use prometheus_client::metrics::counter::Counter;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::graph::{ComponentContext, ComponentError};
-
-type SecondsCounter = Counter<f64, AtomicU64>;
+pub(crate) type SecondsCounter = Counter<f64, AtomicU64>;
 
 tokio::task_local! {
     static WORKER: Arc<WorkerClock>;
@@ -26,7 +24,7 @@ pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
-/// The running workers of the process, as [shared state](crate::services::Services::shared_state).
+/// The running workers of the process, which its services keep as shared state.
 #[derive(Debug, Default)]
 pub struct WorkerClocks(Mutex<Vec<Weak<WorkerClock>>>);
 
@@ -37,6 +35,15 @@ impl WorkerClocks {
         let running = clocks.iter().filter_map(Weak::upgrade);
         let used = running.map(|clock| std::mem::take(&mut *clock.recent.lock()));
         used.max().unwrap_or_default()
+    }
+
+    /// Counts the CPU time of a worker, also towards the total of its component.
+    pub(crate) fn measure<T: 'static>(
+        &self,
+        component_total: SecondsCounter,
+        worker: BoxFuture<'static, T>,
+    ) -> BoxFuture<'static, T> {
+        self.start(component_total).run(worker)
     }
 
     fn start(&self, component_total: SecondsCounter) -> Arc<WorkerClock> {
@@ -54,18 +61,18 @@ impl WorkerClocks {
 }
 
 #[derive(Debug)]
-pub(crate) struct WorkerClock {
+pub(super) struct WorkerClock {
     recent: Mutex<Duration>,
     component_total: SecondsCounter,
 }
 
 impl WorkerClock {
     /// The clock of the worker that is calling, for work that it awaits on another thread.
-    pub(crate) fn current() -> Option<Arc<Self>> {
+    pub(super) fn current() -> Option<Arc<Self>> {
         WORKER.try_with(Arc::clone).ok()
     }
 
-    pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(super) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
         let start = thread_cpu_time();
         let output = work();
         let used = thread_cpu_time().saturating_sub(start);
@@ -79,22 +86,6 @@ impl WorkerClock {
         let measured = poll_fn(move |context| clock.measure(|| work.as_mut().poll(context)));
         Box::pin(WORKER.scope(self, measured))
     }
-}
-
-/// Counts the CPU time of one of a component's workers, also towards `corten_utilization_ratio`.
-pub fn measure_worker(
-    ctx: &ComponentContext,
-    worker: impl Future<Output = Result<(), ComponentError>> + Send + 'static,
-) -> BoxFuture<'static, Result<(), ComponentError>> {
-    let services = ctx.services();
-    let totals: Family<[(&str, String); 1], SecondsCounter> = services.metrics().family(
-        "corten_worker_cpu_seconds",
-        "CPU time used by the workers of a stateful component, which has one worker for each tenant and signal",
-    );
-    let labels = [("component_id", ctx.id().to_string())];
-    let total = totals.get_or_create(&labels).clone();
-    let clock = services.shared_state::<WorkerClocks>().start(total);
-    clock.run(Box::pin(worker))
 }
 
 #[cfg(test)]

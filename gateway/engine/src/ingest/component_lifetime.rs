@@ -11,13 +11,13 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::Services;
+use super::backlog::remove_worker_state;
 use crate::{
     batch::{QueueKey, component_of, dead_letters_of},
     cluster::BLOCK_HASH,
     delivery::endpoint_history_owner,
-    ingest::remove_worker_state,
     ledger::ledger_counter_owner,
+    services::Services,
 };
 
 /// What the WAL has of one removed component or endpoint.
