@@ -16,7 +16,17 @@ import time
 import urllib.parse
 
 from ports import free_ports
-from tier import CONFIGURATION, SERIES, TIMEOUT, Server, Tier, get, main, require, wait_until
+from tier import (
+    CONFIGURATION,
+    SERIES,
+    TIMEOUT,
+    Server,
+    Tier,
+    get,
+    main,
+    require,
+    wait_until,
+)
 
 RECEIVER = "prometheus.receive_http.in"
 BY_TARGET = ["cluster", "instance", "job"]
