@@ -205,6 +205,11 @@ def crash(testbed: Testbed) -> None:
     time.sleep(DELAY + 3 * INTERVAL)
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
 
+    # The crash takes up to a second of input in the node's outboxes along. The next sample of a counter
+    # makes up for that unless its pod restarts, which is the documented limit.
+    restart_probability, pipeline.deployment.restart_probability = pipeline.deployment.restart_probability, 0
+    time.sleep(2 * SCRAPE_INTERVAL)
+
     # Each window releases all input, and without input the owner would have no dead letters.
     released = owner.ledger("aggregated")
     wait_until("a window closes", lambda: owner.ledger("aggregated") > released)
@@ -212,7 +217,9 @@ def crash(testbed: Testbed) -> None:
     time.sleep(1)
     owner.kill()
     gap = (time.time() - INTERVAL - DELAY - OUTBOX_DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
-    time.sleep(DELAY)
+    time.sleep(2 * SCRAPE_INTERVAL)
+    pipeline.deployment.restart_probability = restart_probability
+    time.sleep(DELAY - 2 * SCRAPE_INTERVAL)
     pipeline.finish()
     restarted = check_totals(raw, aggregated, gap)
     assert restarted > 0
