@@ -49,7 +49,7 @@ pub(crate) struct StoreUsage {
     pub(crate) garbage_bytes: u64,
     /// The part of `garbage_bytes` that the last rewrite could not find.
     unexplained_bytes: u64,
-    /// What the running or next compaction may write, if there is one.
+    /// The maximum output of the running or next compaction, if there is one.
     compaction_bytes: Option<u64>,
 }
 
@@ -139,7 +139,7 @@ impl StoreUsage {
         options.compaction_bytes().min(rewritten)
     }
 
-    /// What maintenance takes from the admission of new data.
+    /// The space that new data must leave for maintenance.
     fn reserve(&self, options: &Options, disk_headroom: u64) -> MaintenanceReserve {
         let headroom = self.headroom_bytes(options, disk_headroom);
         let spare = headroom.saturating_sub(self.step_bytes(options));
@@ -164,7 +164,7 @@ fn garbage_bytes_min(options: &Options) -> u64 {
     options.compaction_bytes() / 8
 }
 
-/// What maintenance takes from the admission of new data.
+/// The space that new data must leave for maintenance.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MaintenanceReserve {
     /// Disk space for garbage.

@@ -25,7 +25,7 @@ const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WantedKey {
-    /// What the key consists of. Only the receiver interprets this.
+    /// The parts of the key. Only the receiver interprets them.
     pub names: Vec<String>,
     /// Whether `names` are labels that identify a target. Earlier releases ignore those, and route
     /// as if there were none.
@@ -38,7 +38,7 @@ impl WantedKey {
     }
 }
 
-/// What a member gossips. All maps are by component ID.
+/// The report that a member gossips. All maps are by component ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct RoutingReport {
