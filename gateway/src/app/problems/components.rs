@@ -8,9 +8,6 @@ use crate::{
     services::{NodeProblem, ProblemKind, ProblemSeverity, Services},
 };
 
-/// The exports through which a component passes targets or receives data.
-const LINKING_EXPORTS: [&str; 3] = ["input", "receiver", "targets"];
-
 /// Omits the input errors that `refusals` already shows.
 pub(super) fn list(
     services: &Services,
@@ -137,8 +134,9 @@ fn is_unconnected(view: &NodeView) -> bool {
         && view.module_id().is_empty()
         && App::definition(&view.name).is_some_and(|definition| {
             let exports = (definition.exports)();
-            LINKING_EXPORTS
-                .iter()
-                .any(|name| exports.field(name).is_some())
+            let has_export = |name: &str| exports.field(name).is_some();
+            // Database observability forwards its logs even if its targets are not scraped.
+            let has_only_targets = has_export("targets") && view.sends_to.is_empty();
+            has_export("input") || has_export("receiver") || has_only_targets
         })
 }

@@ -180,6 +180,31 @@ async fn target_without_an_address_is_skipped_and_stays_healthy() {
 }
 
 #[tokio::test]
+async fn source_that_forwards_logs_is_part_of_a_pipeline_without_a_scrape() {
+    let directory = tempfile::tempdir().unwrap();
+    let closed = free_address();
+    let configuration = format!(
+        r#"database_observability.mysql "used" {{
+            data_source_name = "corten@tcp({closed})/"
+            forward_to       = [loki.echo.a.receiver]
+        }}
+        database_observability.mysql "unused" {{
+            data_source_name = "corten@tcp({closed})/"
+            forward_to       = []
+        }}
+        loki.echo "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+
+    let server = format!("--server={}", gateway.admin);
+    let (_, output) = capture(corten().args(["status", &server]));
+    let is_unconnected =
+        |label: &str| output.contains(&format!("mysql.{label}: no other component refers to it"));
+    assert!(is_unconnected("unused"), "{output}");
+    assert!(!is_unconnected("used"), "{output}");
+}
+
+#[tokio::test]
 async fn missing_field_is_named_with_the_line_of_its_stage() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.log");
