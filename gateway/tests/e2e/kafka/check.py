@@ -305,6 +305,47 @@ loki.source.kafka "{name}" {{
 }}
 """
 
+    def wrong_password_configuration(self) -> str:
+        """The components that query the brokers, with their default timeouts."""
+        files = f'''
+ca_file   = "{self.folder}/cert"
+cert_file = "{self.folder}/cert"
+key_file  = "{self.folder}/key"
+'''
+        return f"""
+prometheus.exporter.kafka "password" {{
+	kafka_uris     = ["127.0.0.1:{self.safe}"]
+	use_sasl       = true
+	sasl_mechanism = "scram-sha512"
+	sasl_username  = "reader"
+	sasl_password  = "wrong"
+	use_tls        = true
+	{files}
+}}
+
+prometheus.scrape "password" {{
+	targets         = prometheus.exporter.kafka.password.targets
+	forward_to      = []
+	scrape_interval = "10s"
+}}
+
+otelcol.receiver.kafkametrics "password" {{
+	brokers  = ["127.0.0.1:{self.safe}"]
+	scrapers = ["brokers"]
+
+	authentication {{
+		sasl {{
+			mechanism = "SCRAM-SHA-512"
+			username  = "reader"
+			password  = "wrong"
+		}}
+	}}
+
+	tls {{ {files} }}
+	output {{ }}
+}}
+"""
+
     def start_gateway(self, number):
         admin = self.admin[number]
         command = [self.corten, "run", f"{self.folder}/config.alloy"]
@@ -403,17 +444,19 @@ loki.source.kafka "{name}" {{
             "rotated": ("127.0.0.1", "open sesame", [f'ca_file = "{rotated}"'], untrusted),
         }
         blocks = [self.login_configuration(name, *login[:3]) for name, login in logins.items()]
-        (folder / "config.alloy").write_text("".join(blocks))
+        (folder / "config.alloy").write_text("".join(blocks) + self.wrong_password_configuration())
         self.start_gateway(2)
 
-        def expect(name: str, health: str) -> None:
-            path = f"/api/v0/web/components/loki.source.kafka.{name}"
+        def expect(name: str, health: str, component: str = "loki.source.kafka") -> None:
+            path = f"/api/v0/web/components/{component}.{name}"
             until(f"{name} reports {health!r}", lambda: health in (page(self.admin[2], path) or ""))
 
         for name, login in logins.items():
             expect(name, login[3])
         rotated.write_bytes(b"\xef\xbb\xbf" + (folder / "cert").read_bytes().replace(b"\n", b"\r\n"))
         expect("rotated", joined)
+        for component in ("prometheus.scrape", "otelcol.receiver.kafkametrics"):
+            expect("password", "invalid credentials", component)
         self.stop_gateway(2)
         print("invalid passwords and certificates are reported, and a new CA file is loaded")
 
