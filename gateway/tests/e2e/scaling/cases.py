@@ -67,6 +67,8 @@ TO_LOKI = "forward_to = [loki.write.sink.receiver]"
 TO_PROMETHEUS = "forward_to = [prometheus.remote_write.sink.receiver]"
 TO_PYROSCOPE = "forward_to = [pyroscope.write.sink.receiver]"
 TO_LOGS, TO_METRICS, TO_TRACES = (output(signals=signal) for signal in ("logs", "metrics", "traces"))
+# Lines are grouped into patterns only above the budget.
+TINY_BUDGET = 'bytes_per_second = "1KiB"'
 URL = 'url = "http://@SINK@"'
 SINKS = {
     "otelcol.exporter.otlphttp": block("client", 'endpoint = "http://@SINK@"', 'compression = "none"'),
@@ -119,6 +121,7 @@ def receivers() -> Iterator[Case]:
     yield case("loki.source.file", (replace(syslog, name="file", route="file"),), 'targets = [{__path__ = "@FILE@"}]', TO_LOKI)
     json = Input("json", LOKI.route, dimensions(payloads.loki_json, *LOKI.shapes))
     yield case("loki.source.api", (LOKI, json, replace(LOGS, route="/otlp/v1/logs")), HTTP, TO_LOKI)
+    yield case("otelcol.receiver.loki_push", (LOKI, json), block("http", ENDPOINT), TO_LOGS)
     yield case("loki.source.heroku", (Input("drain", "/heroku/api/v1/drain", {"lines": payloads.heroku}),), HTTP, TO_LOKI)
     yield case("loki.source.awsfirehose", (Input("push", "/awsfirehose/api/v1/push", {"records": payloads.firehose}),), HTTP, TO_LOKI)
     yield case("loki.source.gcplog", (Input("push", "/gcp/api/v1/push", {"labels": payloads.gcplog}),), block("push", HTTP), TO_LOKI)
@@ -128,6 +131,7 @@ def receivers() -> Iterator[Case]:
     records = Input("json", "/tag", dimensions(payloads.datadog_logs, "records", "attributes"))
     yield case("otelcol.receiver.fluenthttp", (records,), ENDPOINT, TO_LOGS)
     yield case("prometheus.receive_http", (WRITE,), HTTP, TO_PROMETHEUS)
+    yield case("otelcol.receiver.prometheus_remote_write", (replace(WRITE, route="/api/v1/write"),), ENDPOINT, TO_METRICS)
     page = Input("text", "scrape", dimensions(payloads.exposition, "series", "metrics", "labels"), "text/plain; version=0.0.4")
     timing = 'scrape_interval = "1s"\nscrape_timeout = "1s"'
     yield case("prometheus.scrape", (page,), 'targets = [{__address__ = "@SINK@"}]', timing, TO_PROMETHEUS)
@@ -185,6 +189,7 @@ def otelcol() -> Iterator[Case]:
         ("filter", SIGNALS, "".join(block(f"{signal}_conditions", "conditions = " + condition.format(context)) for signal, context in contexts.items())),
         ("groupbyattrs", SIGNALS, 'keys = ["id"]'),
         ("interval", (METRICS,), 'interval = "100ms"'),
+        ("log_budget", (LOGS,), f'{TINY_BUDGET}\nby = ["id"]\noverflow_to = [otelcol.exporter.otlphttp.sink.input]'),
         ("memory_limiter", (LOGS,), 'check_interval = "1s"\nlimit = "4GiB"'),
         ("metric_start_time", (METRICS,), 'strategy = "true_reset_point"'),
         ("metricstransform", (METRICS,), block("transform", 'include = ".*"\nmatch_type = "regexp"\naction = "update"', aggregate)),
@@ -367,7 +372,10 @@ def stages() -> Iterator[Case]:
 
     yield after("loki.source.api", "loki.secretfilter", lines("secrets"), TO_LOKI)
     message = block("stage.template", 'source = "message"', 'template = "{{ .Entry }}"')
+    budget = f"{TINY_BUDGET}\noverflow_to = [loki.write.sink.receiver]\n"
     for stage, source, before, arguments in [
+        ("budget (services)", LOKI, "", budget + 'by = ["id"]'),
+        ("budget (patterns)", lines("json"), "", budget),
         ("cri", lines("cri"), "", ""),
         ("decolorize", lines("secrets"), "", ""),
         ("docker", lines("docker"), "", ""),
@@ -400,7 +408,7 @@ def stages() -> Iterator[Case]:
         ("truncate", LOKI, "", "".join(block("rule", 'limit = "1B"', f'source_type = "{kind}"') for kind in ("label", "structured_metadata", "extracted"))),
         ("windowsevent", lines("windows"), message, ""),
     ]:
-        yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage}", arguments), TO_LOKI)
+        yield after("loki.source.api", f"loki.process stage.{stage}", source, before, block(f"stage.{stage.split()[0]}", arguments), TO_LOKI)
 
 
 CASES = [*receivers(), *remote(), *polling(), *otelcol(), *stores(), *ottl(), *stanza(), *labelled(), *stages()]
@@ -420,4 +428,6 @@ OMITTED = (
     "otelcol.receiver.k8s",
     *(f"otelcol.receiver.{name}" for name in ("kafkametrics", "profiling", "receiver_creator")),
     *("pyroscope.ebpf", "pyroscope.java"),
+    # Only `otelcol.receiver.awss3` uses them.
+    "otelcol.encoding.",
 )
