@@ -77,6 +77,78 @@ async fn tcp_lines_and_syslog_messages_become_records() {
 }
 
 #[tokio::test]
+async fn idle_connection_is_closed_and_its_incomplete_line_is_kept() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let syslog = test_support::free_address().to_string();
+    let config = format!(
+        "otelcol.receiver.tcplog \"in\" {{
+            listen_address          = \"127.0.0.1:PORT\"
+            connection_idle_timeout = \"2s\"
+            {OUTPUT}
+        }}
+        otelcol.receiver.syslog \"in\" {{
+            tcp {{
+                listen_address          = \"{syslog}\"
+                connection_idle_timeout = \"2s\"
+            }}
+            {OUTPUT}
+        }}
+        {}",
+        way(&address, "appname")
+    );
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+    let (line, message) = ("no newline", "<165>1 - h app - - - no newline");
+
+    let responses = async {
+        tokio::join!(
+            send_request(&gateway.api, line.as_bytes()),
+            send_request(&syslog, message.as_bytes())
+        )
+    };
+    let responses = timeout(Duration::from_secs(60), responses).await;
+    assert_eq!(responses, Ok((Vec::new(), Vec::new())));
+    assert!(arrived(&loki, 2).await.keys().eq([message, line]));
+}
+
+#[tokio::test]
+async fn datagrams_have_a_host_name_unless_resolve_names_is_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let listeners = ports::free(2).unwrap();
+    let receiver = |label: &str, address, argument: &str| {
+        format!(
+            "otelcol.receiver.syslog {label:?} {{
+                udp {{
+                    listen_address = \"{address}\"
+                    add_attributes = true
+                    {argument}
+                }}
+                {OUTPUT}
+            }}"
+        )
+    };
+    let config = [
+        receiver("named", listeners[0], ""),
+        receiver("unnamed", listeners[1], "resolve_names = false"),
+        way(&address, "net.peer.ip, net.peer.name"),
+    ];
+    let _gateway = ReceiverGateway::start(directory.path(), &config.join("\n"), free_port()).await;
+
+    let messages = ["named", "unnamed"].map(|text| format!("<165>1 - h app - - - {text}"));
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    for (message, listener) in messages.iter().zip(&listeners) {
+        socket.send_to(message.as_bytes(), listener).await.unwrap();
+    }
+
+    let found = arrived(&loki, 2).await;
+    let [named, unnamed] = messages.map(|message| &found[&message].1);
+    assert!(named.contains("net_peer_name="), "{named}");
+    assert!(!unnamed.contains("net_peer_name="), "{unnamed}");
+    assert!(unnamed.contains(r#"net_peer_ip="127.0.0.1""#), "{unnamed}");
+}
+
+#[tokio::test]
 async fn queue_of_one_request_holds_many_single_entries() {
     let directory = tempfile::tempdir().unwrap();
     let backend = test_support::free_address();

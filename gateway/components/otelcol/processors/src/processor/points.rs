@@ -1,4 +1,4 @@
-//! Test helpers that build sums and gauges and record output.
+//! Test helpers that build metrics and record output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,8 +12,8 @@ use protos::{
         ExportMetricsServiceRequest, Message as _,
         common::v1::{AnyValue, KeyValue, any_value::Value},
         metrics::v1::{
-            Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, metric::Data,
-            number_data_point,
+            ExponentialHistogram, ExponentialHistogramDataPoint, Gauge, Metric, NumberDataPoint,
+            ResourceMetrics, ScopeMetrics, Sum, metric::Data, number_data_point,
         },
     },
 };
@@ -42,6 +42,7 @@ impl Consumer for RecordingOutput {
 }
 
 /// Formats each data point as `name{attribute}=value@time`, with `+` before delta values.
+/// The value of a histogram is its count.
 pub(super) fn shown(body: &[u8]) -> String {
     let request = ExportMetricsServiceRequest::decode(body).unwrap();
     let scopes = request
@@ -54,6 +55,15 @@ pub(super) fn shown(body: &[u8]) -> String {
             Data::Gauge(gauge) => (&gauge.data_points, ""),
             Data::Sum(sum) if sum.aggregation_temporality == DELTA => (&sum.data_points, "+"),
             Data::Sum(sum) => (&sum.data_points, ""),
+            Data::ExponentialHistogram(histogram) => {
+                let is_delta = histogram.aggregation_temporality == DELTA;
+                let plus = if is_delta { "+" } else { "" };
+                for point in &histogram.data_points {
+                    let (count, time) = (point.count, point.time_unix_nano);
+                    points.push(format!("{}{{}}={plus}{count}@{time}", metric.name));
+                }
+                continue;
+            }
             other => panic!("{other:?}"),
         };
         for point in found {
@@ -128,5 +138,23 @@ pub(super) fn gauge(name: &str, data_points: Vec<NumberDataPoint>) -> Metric {
         name: name.to_owned(),
         data: Some(Data::Gauge(Gauge { data_points })),
         ..Metric::default()
+    }
+}
+
+/// A cumulative histogram whose observations are all zero.
+pub(super) fn exponential_histogram(name: &str, count: u64, time: u64) -> Metric {
+    let point = ExponentialHistogramDataPoint {
+        count,
+        zero_count: count,
+        time_unix_nano: time,
+        ..Default::default()
+    };
+    Metric {
+        name: name.to_owned(),
+        data: Some(Data::ExponentialHistogram(ExponentialHistogram {
+            data_points: vec![point],
+            aggregation_temporality: CUMULATIVE,
+        })),
+        ..Default::default()
     }
 }

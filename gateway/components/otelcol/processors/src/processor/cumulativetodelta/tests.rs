@@ -11,7 +11,9 @@ use engine::{
 use support::{clock, testing::decode};
 
 use super::{
-    super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, sum},
+    super::points::{
+        CUMULATIVE, DELTA, RecordingOutput, exponential_histogram, gauge, metrics, point, sum,
+    },
     *,
 };
 
@@ -163,6 +165,27 @@ async fn only_selected_metrics_are_converted() {
         ]);
         let expected = format!("{expected} level{{}}=3@1 part{{}}=+4@1 now{{}}=5@1");
         assert_eq!(fixture.send(sent).await.unwrap(), expected, "{arguments}");
+    }
+}
+
+#[tokio::test]
+async fn exponential_histograms_are_selected_by_their_own_type() {
+    for (filter, metric_type, expected) in [
+        ("include", "exponentialhistogram", "a{}=5@2 b{}=+2@2"),
+        ("exclude", "exponentialhistogram", "a{}=+2@2 b{}=5@2"),
+        ("include", "histogram", "a{}=5@2 b{}=5@2"),
+    ] {
+        let arguments = format!("{filter} {{ metric_types = [{metric_type:?}] }}");
+        let fixture = Fixture::new(&arguments);
+        let totals = |count: u32, time| {
+            metrics(vec![
+                sum("a", CUMULATIVE, true, vec![point(&[], count.into(), time)]),
+                exponential_histogram("b", count.into(), time),
+            ])
+        };
+        fixture.send(totals(3, 1)).await.unwrap();
+        let output = fixture.send(totals(5, 2)).await.unwrap();
+        assert_eq!(output, expected, "{arguments}");
     }
 }
 
