@@ -61,6 +61,18 @@ def start_servers() -> Engine:
     return engine
 
 
+def write_nfs_host() -> str:
+    """Returns the root of a host with NFS counters. The real ones need kernel modules, which a test must not load."""
+    root = Path("nfs-host").resolve()
+    counters = root / "proc/net/rpc"
+    counters.mkdir(parents=True)
+    (root / "proc/stat").write_text(Path("/proc/stat").read_text())
+    common = "net 9 4 5 6\nproc3 2 0 7\nproc4 2 0 8\n"
+    (counters / "nfs").write_text(common + "rpc 15 1 2\n")
+    (counters / "nfsd").write_text(common + "rpc 15 3 1 1 1\nrc 1 2 3\nfh 1 0 0 0 0\nio 10 20\nth 8 0\nproc4ops 4 0 0 0 11\n")
+    return str(root)
+
+
 def start_gateway() -> Gateway:
     redis = {"endpoint": "localhost:6379", "password": PASSWORD}
     postgres = {"username": "monitoring", "password": PASSWORD}
@@ -70,6 +82,7 @@ def start_gateway() -> Gateway:
     return Gateway(12345, {
         "docker_stats": {"metrics": all_metrics("docker_stats"), "container_labels_to_metric_labels": {"team": "team"}},
         "hostmetrics": {"scrapers": host},
+        "hostmetrics/nfs": {"root_path": write_nfs_host(), "scrapers": {"nfs": {}}},
         "httpcheck": {"targets": [{"endpoints": ["http://localhost:8080/", "http://localhost:1"]}]},
         "nginx": {"endpoint": "http://localhost:8080/status"},
         "postgresql": postgres | {"metrics": all_metrics("postgresql")},
@@ -103,6 +116,9 @@ def check_values(gateway: Gateway) -> None:
     equals(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), "system.memory.limit")
     equals(os.sysconf("SC_NPROCESSORS_ONLN"), "system.cpu.logical.count")
     equals(1, "process.threads", "nginx", "root")
+    equals(15, "nfs.client.rpc.count")
+    equals(8, "nfs.client.operation.count", "READ")
+    equals(20, "nfs.server.io", "transmit")
 
     # These need a Redis replica, swap space, connection tracking or an x86 CPU.
     optional = ("redis.replication.replica", "system.paging.u", "system.network.conntrack", "system.cpu.frequency")
