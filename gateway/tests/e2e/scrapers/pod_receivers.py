@@ -152,7 +152,7 @@ if __name__ == "__main__":
     with PROCESSES:
         start_control_plane()
         start(["redis-server", "--protected-mode", "no"])
-        create("ServiceAccount", {"name": "default"})
+        expect("the namespace admits pods", lambda: get("default", "serviceaccount/default"))
         check_annotations()
         check_confinement()
         check_events()
