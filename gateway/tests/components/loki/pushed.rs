@@ -7,7 +7,7 @@ use test_support::{ReceiverGateway, free_port, loki::Loki};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use super::filelog::{arrived, way};
@@ -106,7 +106,9 @@ async fn idle_connection_is_closed_and_its_incomplete_line_is_kept() {
             send_request(&syslog, message.as_bytes())
         )
     };
+    let begun = Instant::now();
     let responses = timeout(Duration::from_secs(60), responses).await;
+    assert!(begun.elapsed() >= Duration::from_secs(2));
     assert_eq!(responses, Ok((Vec::new(), Vec::new())));
     assert!(arrived(&loki, 2).await.keys().eq([message, line]));
 }
@@ -144,6 +146,8 @@ async fn datagrams_have_a_host_name_unless_resolve_names_is_off() {
     let found = arrived(&loki, 2).await;
     let [named, unnamed] = messages.map(|message| &found[&message].1);
     assert!(named.contains("net_peer_name="), "{named}");
+    // A failed lookup would return the address.
+    assert!(!named.contains(r#"net_peer_name="127.0.0.1""#), "{named}");
     assert!(!unnamed.contains("net_peer_name="), "{unnamed}");
     assert!(unnamed.contains(r#"net_peer_ip="127.0.0.1""#), "{unnamed}");
 }

@@ -449,7 +449,7 @@ otelcol.receiver.kafkametrics "password" {{
 
         def expect(name: str, health: str, component: str = "loki.source.kafka") -> None:
             path = f"/api/v0/web/components/{component}.{name}"
-            until(f"{name} reports {health!r}", lambda: health in (page(self.admin[2], path) or ""))
+            until(f"{component}.{name} reports {health!r}", lambda: health in (page(self.admin[2], path) or ""))
 
         for name, login in logins.items():
             expect(name, login[3])
