@@ -1,6 +1,6 @@
 """Measures the cost of host and container metrics for Corten and the upstream exporters, in turn.
 
-Usage: PYTHONPATH=gateway/tests/e2e cost.py CORTEN NODE_EXPORTER [CADVISOR]
+Usage: PYTHONPATH=gateway/tests/e2e python3 cost.py CORTEN NODE_EXPORTER [CADVISOR]
 
 The arguments are the paths of corten, node_exporter and cadvisor. With cadvisor, the script creates cgroups, which
 requires root. Prints a table of medians over several rounds.

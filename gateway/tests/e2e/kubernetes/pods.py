@@ -1,6 +1,6 @@
 """Measures a gateway's CPU time and memory while it watches the pods of a large cluster with churn.
 
-Usage: PYTHONPATH=gateway/tests/e2e pods.py PATH_OF_CORTEN [--pods 5000] [--containers 1] [--restarts 16] [--seconds 60] [--attributes]
+Usage: PYTHONPATH=gateway/tests/e2e python3 pods.py PATH_OF_CORTEN [--pods 5000] [--containers 1] [--restarts 16] [--seconds 60] [--attributes]
 """
 
 import argparse
