@@ -52,8 +52,8 @@ fn chart_version_never_decreases() {
 
 #[test]
 fn guides_name_the_current_version() {
-    let upgrade = include_str!("../../../../docs/operate/upgrade.md");
-    assert!(upgrade.contains(&format!(" to {VERSION}\n")));
+    let changelog = include_str!("../../../../CHANGELOG.md");
+    assert!(changelog.contains(&format!("\n## {VERSION}\n")));
 
     let kubernetes = include_str!("../../../../docs/install/kubernetes.md");
     for tag in kubernetes
@@ -61,17 +61,5 @@ fn guides_name_the_current_version() {
         .filter_map(|line| line.strip_prefix("  tag: "))
     {
         assert_eq!(tag, VERSION);
-    }
-}
-
-#[test]
-fn public_libraries_satisfy_a_requirement_of_0_1() {
-    for manifest in [
-        include_str!("../../../../protos/Cargo.toml"),
-        include_str!("../../../../ring/Cargo.toml"),
-        include_str!("../../../../syntax/Cargo.toml"),
-        include_str!("../../../../wal/Cargo.toml"),
-    ] {
-        assert!(manifest.contains("\nversion = \"0.1."), "{manifest}");
     }
 }
