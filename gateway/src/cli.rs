@@ -294,7 +294,6 @@ pub struct RunOptions {
     /// identical. With 0s, only retries from another Corten are deduplicated, for 10m
     #[arg(
         long = "storage.deduplication-window",
-        alias = "storage.repeat-window",
         default_value = "0s",
         value_name = "DURATION",
         value_parser = duration

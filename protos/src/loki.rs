@@ -10,7 +10,6 @@ use crate::{
     varint,
 };
 
-pub use crate::deprecated::loki::*;
 
 /// Nanoseconds in a second.
 const SECOND: i64 = 1_000_000_000;

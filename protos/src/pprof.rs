@@ -13,7 +13,6 @@ pub use builder::{Mapping, ProfileBuilder, Times};
 pub use delta::Delta;
 pub use flame::{FlameGraph, FlameNode, flame_graph};
 
-pub use crate::deprecated::pprof::*;
 
 /// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;
@@ -54,12 +53,6 @@ pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {
         } => malformed("has no string table"),
         ProfileSummary { time, .. } => Ok(time),
     }
-}
-
-/// Whether `head` looks like the start of a profile: it is mostly complete fields and includes a
-/// sample type. A valid profile can fail this test.
-pub fn is_profile_prefix(head: &[u8]) -> bool {
-    summarize_fields(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
 }
 
 /// What was found before the first unreadable field.

@@ -1,7 +1,5 @@
 //! Zero-copy view of a span.
 
-use std::ops::Range;
-
 use crate::attribute::Attributes;
 use crate::field::{self, Fields, Value};
 
@@ -36,22 +34,6 @@ impl<'a> Span<'a> {
             }
         }
         head
-    }
-
-    /// Reads the trace ID and the start and end times in one pass.
-    pub fn trace_id_and_times(self) -> (&'a [u8], Range<u64>) {
-        let mut trace_id: &[u8] = &[];
-        let mut start = 0;
-        let mut end = 0;
-        for field in self.fields() {
-            match (field.value, field.number) {
-                (Value::Bytes(id), 1) => trace_id = id,
-                (Value::Fixed64(time), 7) => start = time,
-                (Value::Fixed64(time), 8) => end = time,
-                _ => {}
-            }
-        }
-        (trace_id, start..end)
     }
 
     /// The trace ID: 16 bytes if valid, empty if absent.
@@ -193,7 +175,6 @@ mod tests {
             status_code: span.status_code(),
         };
         assert_eq!(span.head(), expected);
-        assert_eq!(span.trace_id_and_times(), (span.trace_id(), 3..4));
         assert_eq!((expected.name, expected.status_code), ("last", 2));
     }
 }

@@ -18,7 +18,6 @@ use crate::{
     translate::{ElementCounter, FormatError, RequestBuilder, attribute, limit_nesting},
 };
 
-pub use crate::deprecated::splunk::*;
 
 /// Prefix of the fields that hold metric values.
 const METRIC: &str = "metric_name:";

@@ -213,11 +213,6 @@ impl Span {
         }
     }
 
-    /// Whether the offset is inside the span or directly after it, where a cursor can be.
-    pub fn touches(self, offset: u32) -> bool {
-        self.start <= offset && offset <= self.end
-    }
-
     /// Returns the offset of the last byte, or the start if the span is empty.
     pub fn last(self) -> u32 {
         self.end.saturating_sub(1).max(self.start)

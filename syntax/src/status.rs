@@ -105,11 +105,6 @@ pub fn statements_to_json(statements: &[EvaluatedStatement]) -> Json {
     statements.iter().map(EvaluatedStatement::to_json).collect()
 }
 
-/// Converts the result of [`evaluate_body`] to a JSON array.
-pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Json {
-    statements_to_json(&evaluate_body(body, schema, evaluator))
-}
-
 /// Builds a JSON object. `json!` would deep-copy the values at every nesting level.
 fn json_object<const N: usize>(entries: [(&str, Json); N]) -> Json {
     let entries = entries.into_iter();
@@ -118,17 +113,6 @@ fn json_object<const N: usize>(entries: [(&str, Json); N]) -> Json {
             .map(|(name, value)| (name.to_owned(), value))
             .collect(),
     )
-}
-
-/// Converts exports, or any object, to a JSON array of attributes.
-pub fn object_to_json(object: &Object) -> Json {
-    statements_to_json(&EvaluatedStatement::attributes(object))
-}
-
-/// Converts named, attribute-only blocks to a JSON array.
-pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
-    let block = |(name, object): &(&str, Object)| EvaluatedStatement::block(name, object).to_json();
-    Json::Array(blocks.iter().map(block).collect())
 }
 
 /// Converts a value to JSON with a type tag.

@@ -142,11 +142,6 @@ impl Library {
         found.map(|(_, (namespace, name))| format!("{namespace}.{name}"))
     }
 
-    /// Whether Alloy marks the function as experimental.
-    pub fn is_experimental(full_name: &str) -> bool {
-        matches!(full_name, "array.combine_maps" | "array.group_by")
-    }
-
     /// The value of a name.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.names.get(name)

@@ -20,7 +20,6 @@
 //! The crate is independent of telemetry formats.
 
 mod clock;
-mod deprecated;
 mod error;
 mod format;
 mod index;
@@ -36,7 +35,6 @@ mod store;
 mod tests;
 
 pub use clock::ClockReading;
-pub use deprecated::*;
 pub use error::{CommitError, Error, OpenError};
 pub use format::record::Record;
 pub use index::counts::Counts;

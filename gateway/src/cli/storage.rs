@@ -12,7 +12,8 @@ const CORTEN_STORAGE: &str = "data-corten/";
 /// A drop-in replacement must use Alloy's default, because deployments mount and back it up.
 const ALLOY_STORAGE: &str = "data-alloy/";
 
-/// Images set the first, because any argument replaces their command. The second is an alias.
+/// Images set the first, because any argument replaces their command. The second
+/// locates the stored data of deployments that set it.
 const VARIABLES: [&str; 2] = ["CORTEN_STORAGE_PATH", "CORTEN_COLLECTOR_STORAGE_PATH"];
 
 /// Returns the default for a binary that was invoked as `program`.

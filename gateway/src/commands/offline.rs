@@ -378,7 +378,6 @@ fn contents_json(contents: &Contents) -> Value {
             "last": stream.last,
             "total": counts_json(&stream.total),
             "pending": counts_json(&stream.owed),
-            "owed": counts_json(&stream.owed),
         })
     });
     let counters = contents.tallies.iter();

@@ -24,7 +24,6 @@ use label_order::{EncodedAttribute, LabelOrderCache};
 use name::{LabelNameCache, MetricNameCache, NameRules};
 use point_labels::PointLabels;
 
-pub use crate::deprecated::from_otlp::*;
 pub use buckets::native_histogram;
 pub use name::{NameTranslator, unit_words};
 

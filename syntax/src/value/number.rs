@@ -31,15 +31,6 @@ impl Number {
         }
     }
 
-    /// Converts to `u64`. Fractions are truncated, and integer overflow wraps as in Go.
-    pub fn to_u64(self) -> u64 {
-        match self {
-            Self::Uint(value) => value,
-            Self::Int(value) => value as u64,
-            Self::Float(value) => value as u64,
-        }
-    }
-
     /// Converts to `f64`.
     pub fn to_f64(self) -> f64 {
         match self {

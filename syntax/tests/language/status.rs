@@ -41,7 +41,8 @@ fn secret_arguments_are_redacted() {
     let key = Value::Secret(Secret::new("s3cret"));
     let scope: Object = [("key".to_owned(), key)].into_iter().collect();
     let evaluator = Evaluator::new(&source, &scope, &library);
-    let shown = status::body_to_json(&file.body, Example::schema(), &evaluator);
+    let statements = status::evaluate_body(&file.body, Example::schema(), &evaluator);
+    let shown = status::statements_to_json(&statements);
     let secret = json!({ "type": "capsule", "value": "(secret)" });
     let expected = json!([
         { "name": "names", "type": "attr", "value": { "type": "array", "value": [
@@ -69,7 +70,9 @@ fn exports_are_shown_as_attributes() {
     let expected = json!([
         { "name": "content", "type": "attr", "value": { "type": "string", "value": "x" } },
     ]);
-    assert_eq!(status::object_to_json(&exports), expected);
-    let block = json!([{ "name": "file", "type": "block", "body": expected }]);
-    assert_eq!(status::blocks_to_json(&[("file", exports)]), block);
+    let attributes = status::EvaluatedStatement::attributes(&exports);
+    assert_eq!(status::statements_to_json(&attributes), expected);
+    let block = json!({ "name": "file", "type": "block", "body": expected });
+    let shown = status::EvaluatedStatement::block("file", &exports).to_json();
+    assert_eq!(shown, block);
 }

@@ -1,5 +1,5 @@
-//! Exposes Corten's metrics under their deprecated names, and under those of Alloy and the
-//! Collector, so that existing dashboards and alerts keep working.
+//! Exposes Corten's metrics under the names of Alloy and the Collector, so that their dashboards and
+//! alerts keep working.
 
 mod alias_table;
 mod collector;
@@ -13,8 +13,6 @@ use super::families::EncodedFamilies;
 
 /// Another name for a metric family.
 enum MetricAlias {
-    /// The same series under the name of an earlier release.
-    Deprecated(&'static str),
     /// The same series under Alloy's name.
     Alloy(&'static str),
     /// A counter whose name in Alloy does not end in `_total`.
@@ -27,9 +25,7 @@ enum MetricAlias {
 pub(super) fn add_copies(families: &mut EncodedFamilies) {
     for &(source, ref alias) in ALIASES {
         match *alias {
-            MetricAlias::Deprecated(name) | MetricAlias::Alloy(name) => {
-                copy_family(families, source, name);
-            }
+            MetricAlias::Alloy(name) => copy_family(families, source, name),
             MetricAlias::AlloyWithoutTotal(name) => copy_without_total(families, source, name),
             MetricAlias::Collector(_) => {}
         }

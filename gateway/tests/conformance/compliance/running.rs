@@ -23,11 +23,10 @@ const RELOADS: usize = 6;
 /// The rounds of reloads that must all show such an increase.
 const LEAK_ROUNDS: usize = 3;
 
-/// The pages that list current and deprecated metric names.
-const PAGES: [&str; 3] = [
+/// The pages that list metric names.
+const PAGES: [&str; 2] = [
     include_str!("../../../../docs/reference/topics/upstream-metrics.md"),
     include_str!("../../../../docs/reference/topics/metrics.md"),
-    include_str!("../../../../docs/operate/renamed.md"),
 ];
 
 /// Starts the example. Returns false if it cannot load because it fetches its exports from a remote

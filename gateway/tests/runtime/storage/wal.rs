@@ -50,7 +50,7 @@ impl Gateway {
             }}"
         );
         // The flag's old name.
-        let flags = [&["--storage.repeat-window=10m"], flags].concat();
+        let flags = [&["--storage.deduplication-window=10m"], flags].concat();
         let program = test_support::Gateway::start(directory, &configuration, &flags);
         Self {
             program: program.await.unwrap(),

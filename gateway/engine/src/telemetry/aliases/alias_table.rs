@@ -1,7 +1,7 @@
 //! Every other name of Corten's own metrics.
 
 use super::{
-    MetricAlias::{self, Alloy, AlloyWithoutTotal, Collector, Deprecated},
+    MetricAlias::{self, Alloy, AlloyWithoutTotal, Collector},
     collector::{CollectorMetric, ZeroSeries},
 };
 
@@ -363,107 +363,5 @@ pub(super) const ALIASES: &[(&str, MetricAlias)] = &[
             unit: "s",
             ..PROCESS
         }),
-    ),
-    (
-        "corten_cluster_config_mismatch",
-        Deprecated("corten_cluster_disagreeing_configurations"),
-    ),
-    (
-        "corten_cluster_failover_items",
-        Deprecated("corten_cluster_taken_for_others_items"),
-    ),
-    (
-        "corten_cluster_no_quorum",
-        Deprecated("corten_cluster_minority"),
-    ),
-    (
-        "corten_cluster_node_name_conflict",
-        Deprecated("corten_cluster_superseded"),
-    ),
-    (
-        "corten_dead_letter_evicted_items",
-        Deprecated("corten_dead_letter_pushed_out_items"),
-    ),
-    (
-        "corten_logging_lines_dropped",
-        Deprecated("corten_logging_lines_lost"),
-    ),
-    (
-        "corten_queue_time_to_full_seconds",
-        Deprecated("corten_queue_survives_seconds"),
-    ),
-    (
-        "corten_redelivered_items",
-        Deprecated("corten_replayed_after_crash"),
-    ),
-    (
-        "corten_scrape_dropped_profiles",
-        Deprecated("corten_scrape_lost_profiles"),
-    ),
-    (
-        "corten_scrape_dropped_samples",
-        Deprecated("corten_scrape_lost_samples"),
-    ),
-    (
-        "corten_tracing_spans_dropped",
-        Deprecated("corten_tracing_spans_lost"),
-    ),
-    (
-        "corten_wal_bulk_written_bytes",
-        Deprecated("corten_log_bulk_written_bytes"),
-    ),
-    ("corten_wal_commits", Deprecated("corten_log_commits")),
-    (
-        "corten_wal_corruptions",
-        Deprecated("corten_log_damaged_places"),
-    ),
-    (
-        "corten_wal_deduplication_requests",
-        Deprecated("corten_log_requests_remembered"),
-    ),
-    ("corten_wal_disk_bytes", Deprecated("corten_log_disk_bytes")),
-    ("corten_wal_disk_reads", Deprecated("corten_log_disk_reads")),
-    (
-        "corten_wal_duplicate_requests",
-        Deprecated("corten_log_repeated_requests"),
-    ),
-    ("corten_wal_groups", Deprecated("corten_log_groups")),
-    (
-        "corten_wal_memory_bytes",
-        Deprecated("corten_log_memory_bytes"),
-    ),
-    (
-        "corten_wal_memory_limit_bytes",
-        Deprecated("corten_log_memory_limit_bytes"),
-    ),
-    (
-        "corten_wal_pending_bytes",
-        Deprecated("corten_log_owed_bytes"),
-    ),
-    ("corten_wal_records", Deprecated("corten_log_records")),
-    ("corten_wal_reopened", Deprecated("corten_log_reopened")),
-    (
-        "corten_wal_sync_seconds",
-        Deprecated("corten_log_sync_seconds"),
-    ),
-    (
-        "corten_wal_written_bytes",
-        Deprecated("corten_log_written_bytes"),
-    ),
-    (
-        "loki_source_cloudflare_target_entries",
-        Deprecated("cloudflare_target_entries"),
-    ),
-    (
-        "loki_source_cloudflare_target_last_requested_end_timestamp",
-        Deprecated("cloudflare_target_last_requested_end_timestamp"),
-    ),
-    (
-        "loki_source_gelf_target_entries",
-        Deprecated("gelf_target_entries"),
-    ),
-    (
-        "loki_source_gelf_target_parsing_errors",
-        Deprecated("gelf_target_parsing_errors"),
     ),
 ];

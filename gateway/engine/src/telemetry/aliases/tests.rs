@@ -45,20 +45,16 @@ fn assert_exposes(metrics: &MetricsRegistry, expected: &[&str]) {
 }
 
 #[test]
-fn renamed_families_are_exposed_under_both_names() {
+fn aliased_families_are_exposed_under_both_names() {
     let metrics = MetricsRegistry::default();
-    count(
-        &metrics,
-        "corten_wal_commits",
-        &[("a", "corten_wal_commits")],
-        5,
-    );
+    let name = "corten_config_load_failures";
+    count(&metrics, name, &[("a", name)], 5);
     assert_exposes(
         &metrics,
         &[
-            r#"corten_wal_commits_total{a="corten_wal_commits"} 5"#,
-            "# TYPE corten_log_commits counter",
-            r#"corten_log_commits_total{a="corten_wal_commits"} 5"#,
+            r#"corten_config_load_failures_total{a="corten_config_load_failures"} 5"#,
+            "# TYPE alloy_config_load_failures counter",
+            r#"alloy_config_load_failures_total{a="corten_config_load_failures"} 5"#,
         ],
     );
 }

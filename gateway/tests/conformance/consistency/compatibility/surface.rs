@@ -14,9 +14,6 @@ use super::BASELINE;
 /// Marks a fact that users must satisfy, such as a required argument.
 const DEMAND: char = '!';
 
-/// The fact that a struct can be built with a literal, which rules out adding fields.
-pub(super) const STRUCT_LITERAL: &str = "struct literal";
-
 /// Facts by subject. A subject may gain offers and lose demands, but not the reverse.
 #[derive(Default)]
 pub(super) struct PublicSurface(BTreeMap<String, BTreeSet<String>>);
@@ -54,7 +51,7 @@ impl PublicSurface {
         }
     }
 
-    pub(super) fn find_breaks(&self, baseline: &Self) -> Vec<String> {
+    fn find_breaks(&self, baseline: &Self) -> Vec<String> {
         let mut breaks = Vec::new();
         for (subject, old) in &baseline.0 {
             let Some(new) = self.0.get(subject) else {
@@ -69,12 +66,6 @@ impl PublicSurface {
                 .filter_map(|fact| fact.strip_prefix(DEMAND))
             {
                 breaks.push(format!("{subject} now requires {fact}"));
-            }
-        }
-
-        for (subject, facts) in &self.0 {
-            if facts.contains(STRUCT_LITERAL) && !baseline.0.contains_key(subject) {
-                breaks.push(format!("{subject} is new, and must be non_exhaustive"));
             }
         }
         breaks
