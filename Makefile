@@ -5,7 +5,7 @@
 # make run             runs the gateway with its default configuration
 # make docs            regenerates docs/reference
 # make e2e SUITE=name  runs a suite from docs/contributing/test-suites.md; without SUITE, lists them
-# make bench           measures throughput, CPU and latency; PEERS=DIR compares with the binaries there
+# make bench           measures throughput, CPU and latency
 # make package         builds the packages and the image in target/package; CORTEN=PATH packages that binary
 # make release-check   runs the suites that a release needs; PART=name runs one part of .ci/suites
 # make help            prints this list

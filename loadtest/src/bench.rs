@@ -5,7 +5,6 @@
 //! interleaved, so that host noise affects all systems. A result with lost items is void.
 
 mod backlog;
-mod peer;
 mod plain_file;
 mod system;
 mod table;
@@ -24,7 +23,6 @@ use tokio::{
 };
 
 pub use backlog::{BacklogResults, backlog};
-pub use peer::PeerGateway;
 pub use plain_file::{PlainFile, plain_file};
 pub use system::{BenchSystem, SystemKind};
 pub(crate) use table::median;

@@ -2,9 +2,7 @@
 
 mod backend;
 mod bench;
-mod demo;
 mod faults;
-mod peers;
 mod pipelines;
 mod relay;
 mod run;
@@ -21,8 +19,6 @@ use loadtest::Error;
 #[derive(Parser)]
 #[command(version)]
 pub(crate) enum Command {
-    /// Kill the gateway under load, and verify that nothing was lost.
-    Demo(demo::Arguments),
     /// Run a scenario against any OTLP gateway, and verify that nothing was lost.
     Run(run::Arguments),
     /// Inject process, disk, network or backend faults, and verify that nothing was lost.
@@ -33,8 +29,6 @@ pub(crate) enum Command {
     Backend(backend::Arguments),
     /// Measure gateways against each other and against a bare server.
     Bench(bench::Arguments),
-    /// Compare the gateway with the fastest alternative for each workload.
-    Peers(peers::Arguments),
     /// Measure common pipelines as multiples of the CPU cost of plain forwarding.
     Pipelines(pipelines::Arguments),
     /// Measure the cost of scraping many targets and sending remote write.
@@ -53,13 +47,11 @@ impl Command {
     /// Runs the command, and returns whether the test passed.
     pub(crate) async fn run(self) -> Result<bool, Error> {
         match self {
-            Self::Demo(arguments) => arguments.run().await,
             Self::Run(arguments) => arguments.run().await,
             Self::Faults(arguments) => arguments.run().await,
             Self::Send(arguments) => arguments.run().await,
             Self::Backend(arguments) => arguments.run().await,
             Self::Bench(arguments) => arguments.run().await,
-            Self::Peers(arguments) => arguments.run().await,
             Self::Pipelines(arguments) => arguments.run().await,
             Self::Scrape(arguments) => arguments.run().await,
             Self::Tenants(arguments) => arguments.run().await,

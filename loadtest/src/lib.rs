@@ -35,7 +35,6 @@ pub mod ledger;
 pub mod load;
 mod number;
 pub mod oracle;
-pub mod peers;
 pub mod pipelines;
 pub mod ports;
 mod power;

@@ -3,7 +3,6 @@
 mod arguments;
 mod compatibility;
 mod docs;
-mod durability;
 mod layering;
 mod reference;
 mod versions;

@@ -68,7 +68,7 @@ kubernetes-tools:
 # Name              Needs       Command
 azure-gcp:          tested    ; $(E2E)/azure_gcp/run $(TESTED) $(ARGS)
 backends:           tested    ; $(E2E)/backends/run $(TESTED) $(TOOLS) $(ARGS)
-bench:              binaries  ; $(LOADTEST) $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+bench:              binaries  ; $(LOADTEST) bench --gateway $(CORTEN) $(ARGS)
 bench-pipelines:    binaries  ; $(LOADTEST) pipelines --gateway $(CORTEN) $(ARGS)
 clients:            tested    ; $(E2E)/clients/run $(TESTED) $(TOOLS)
 counters:           tested    ; $(E2E)/prometheus/run $(TESTED) counters

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{PeerGateway, UiClient};
+use super::UiClient;
 use crate::{
     BodyEncoding, Error,
     cluster::ClusterLauncher,
@@ -37,15 +37,6 @@ pub enum SystemKind {
         durable: bool,
         /// Whether its nodes form a cluster and route data to its owner.
         clustered: bool,
-    },
-    /// Another gateway with an equivalent configuration.
-    Peer {
-        /// Its executable.
-        program: PathBuf,
-        /// Which gateway it is.
-        peer: PeerGateway,
-        /// Whether it writes data to disk before responding.
-        durable: bool,
     },
     /// The bare server: this program's own `tonic-server`.
     TonicServer {
@@ -92,22 +83,6 @@ impl BenchSystem {
         let ready = ReadinessCheck::Tcp(wiring.grpc.to_string());
         match &self.kind {
             SystemKind::Command(template) => Ok((template.fill(wiring, &log), ready)),
-            SystemKind::Peer {
-                program,
-                peer,
-                durable,
-            } => {
-                let file = wiring.storage.with_extension("yaml");
-                std::fs::write(&file, peer.config(wiring, encoding, *durable).to_string())
-                    .context(|| format!("write {}", file.display()))?;
-                let command = ProcessCommand {
-                    program: program.clone(),
-                    arguments: peer.arguments(wiring, &file),
-                    environment: Vec::new(),
-                    log,
-                };
-                Ok((command, ready))
-            }
             SystemKind::TonicServer { program } => {
                 let arguments = vec!["tonic-server".into(), wiring.grpc.to_string().into()];
                 let program = program.clone();
