@@ -60,11 +60,6 @@ impl ResultTable {
         self.samples.entry(cell).or_default().push(sample);
     }
 
-    /// The samples of a cell, in the order in which they were taken.
-    pub fn samples(&self, cell: &MeasurementKey) -> &[BenchSample] {
-        self.samples.get(cell).map_or(&[], Vec::as_slice)
-    }
-
     /// Items lost in all samples. Any loss makes its row void.
     pub fn lost(&self) -> u64 {
         self.samples
