@@ -46,7 +46,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade suite builds old commits.
+          # The upgrade suite builds the last release.
           fetch-depth: 0
       - uses: ./.github/actions/setup
       # Only what takes long to compile, because a repository's caches are limited to 10 GB.

@@ -10,20 +10,18 @@ TOOLS := $(abspath $(CARGO_TARGET_DIR))/tools
 PYTHON := PYTHONPATH=$(E2E) python3 -B
 LOADTEST := $(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest
 KUBERNETES := $(TOOLS)/kubernetes
-# The recent commits have kafka_log, and order the samples of a cluster.
-RECENT_COMMITS := 60d7fa5b bbe24c16 de656648 99e5d7c05
-EARLY_COMMITS := 681dae0 1abed3ef
-OLD_COMMITS := $(EARLY_COMMITS) $(RECENT_COMMITS)
+# The release that a cluster upgrades from: 0.3.0. To use an existing binary of it: make upgrade OLD=path
+RELEASE_COMMIT := c750e4edb
+RELEASED := $(abspath $(or $(OLD),$(TOOLS)/corten-$(RELEASE_COMMIT)))
 PROMETHEUS_MODULE := github.com/prometheus/prometheus
 SLOW_TESTS := $(shell grep '^[a-z]' .ci/slow-tests)
 
-.PHONY: release-build advisories check-minimal fuzz list-faults plain-cargo properties optimised binaries \
+.PHONY: release-build advisories check-minimal fuzz list-faults plain-cargo properties optimised binaries released \
   aggregation-tools kubernetes-tools $(SUITES)
 
 # Everything that the parts of release-check would otherwise compile with Cargo.
-release-build: binaries tools
+release-build: binaries released tools
 	$(CARGO) test $(WORKSPACE) --no-run
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
 	$(if $(IS_NAMED),,gateway/package/portable)
 
 # Scheduled checks
@@ -54,6 +52,9 @@ properties: tools
 optimised: $(if $(IS_NAMED),needs,build)
 
 binaries: optimised $(if $(filter command line,$(origin LOADTEST)),,build)
+
+released: $(if $(OLD),,tools)
+	$(if $(OLD),,$(E2E)/upgrade/build $(RELEASE_COMMIT) $(RELEASED))
 
 aggregation-tools:
 	python3 -m venv $(TOOLS)/aggregation
@@ -172,10 +173,8 @@ fleet: optimised
 	CGO_ENABLED=0 go build -C $(E2E)/fleet/client -buildvcs=false -o $(TOOLS)/fleet-client .
 	PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/fleet/check.py $(CORTEN) $(TOOLS)/fleet-client $(ARGS)
 
-kafka-upgrade: tested $(if $(OLD),,tools)
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(RECENT_COMMITS))
-	for old in $(abspath $(or $(filter-out $(addprefix %,$(EARLY_COMMITS)),$(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
-	  $(E2E)/kafka/run-log upgrade $(TESTED) $$old; done
+kafka-upgrade: tested released
+	$(E2E)/kafka/run-log upgrade $(TESTED) $(RELEASED)
 
 kubernetes: tested $(if $(CHART),,kubernetes-tools)
 	PATH=$(KUBERNETES)/bin:$$PATH $(E2E)/kubernetes/run $(TESTED) $(CHART)
@@ -220,24 +219,15 @@ scrapers: tested
 	mvn -q -f $(E2E)/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(SCRAPED)/kafka
 	KAFKA_JARS=$(SCRAPED)/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin $(E2E)/scrapers/run $(TESTED)
 
-upgrade: tested $(if $(OLD),,tools)
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
-	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) \
-	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
-	for old in $(or $(lastword $(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)); do \
-	  PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $$old; done
-	python3 -m venv $(TOOLS)/$@
-	$(TOOLS)/$@/bin/pip install --quiet confluent-kafka==2.16.2
-	PYTHONPATH=$(E2E):$(E2E)/prometheus $(TOOLS)/$@/bin/python -B $(E2E)/upgrade/compressed.py $(TESTED) \
-	  $(or $(lastword $(OLD)),$(TOOLS)/corten-$(lastword $(RECENT_COMMITS)))
+upgrade: tested released
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) $(RELEASED)
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $(RELEASED)
 
-remote-write-upgrade: tested $(if $(OLD),,tools)
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
+remote-write-upgrade: tested released
 	$(if $(PROMETHEUS3),,cd $(E2E)/prometheus/server && go mod download $(PROMETHEUS_MODULE) && GOWORK=off go build \
 	  -C "$$(go list -m -f '{{.Dir}}' $(PROMETHEUS_MODULE))" -o $(TOOLS)/prometheus3-full ./cmd/prometheus)
 	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/remote_write.py $(TESTED) \
-	  $(lastword $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))) $(or $(PROMETHEUS3),$(TOOLS)/prometheus3-full)
+	  $(RELEASED) $(or $(PROMETHEUS3),$(TOOLS)/prometheus3-full)
 
-zones: tested $(if $(OLD),,tools)
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(lastword $(RECENT_COMMITS)))
-	$(E2E)/prometheus/run $(TESTED) zones $(abspath $(lastword $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)))) $(ARGS)
+zones: tested released
+	$(E2E)/prometheus/run $(TESTED) zones $(RELEASED) $(ARGS)

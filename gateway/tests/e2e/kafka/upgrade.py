@@ -13,13 +13,12 @@ from tier import running_tier, until
 NODES = range(3)
 
 
-def send_requests(bed: QueueBed, first: int, sends_samples: bool) -> int:
+def send_requests(bed: QueueBed, first: int) -> int:
     """Sends five requests through each node, and returns the next number."""
     numbers = range(first, first + 5 * len(NODES))
     for number in numbers:
         bed.send_lines(STREAMS, [number], number % len(NODES))
-        if sends_samples:
-            bed.send_samples([4 * number], number % len(NODES))
+        bed.send_samples([4 * number], number % len(NODES))
     return numbers.stop
 
 
@@ -29,17 +28,17 @@ def is_balanced(bed: QueueBed) -> bool:
     return all(list(dict(re.findall(r"topic=(\S+) partitions=(\d+)", log)).values()) == ["4", "4"] for log in logs)
 
 
-def roll(bed: QueueBed, binary: str, sent: int, sends_samples: bool) -> int:
+def roll(bed: QueueBed, binary: str, sent: int) -> int:
     """Replaces the nodes during an outage, so that each version reads the other's messages and commits."""
     bed.backend.is_down = True
     bed.tier.corten = binary
-    sent = send_requests(bed, sent, sends_samples)
+    sent = send_requests(bed, sent)
     for node in NODES:
         # The old version keeps its copies if it stops during a rebalance, and they arrive twice.
         until("the rebalance ends", lambda: is_balanced(bed))
         bed.stop(node)
         bed.start(node)
-        sent = send_requests(bed, sent, sends_samples)
+        sent = send_requests(bed, sent)
     return sent
 
 
@@ -50,16 +49,16 @@ def check_upgrade(bed: QueueBed, old: str, new: str) -> None:
     for node in NODES:
         bed.start(node)
 
-    sent = roll(bed, new, 0, sends_samples=True)
+    sent = roll(bed, new, 0)
     bed.until_queued(sent * (len(STREAMS) + SERIES))
     bed.backend.is_down = False
     bed.expect_items(STREAMS, range(sent))
     bed.expect_samples(sent)
 
-    # The old version does not keep a long backlog of samples in order.
-    sent = roll(bed, old, sent, sends_samples=False)
+    sent = roll(bed, old, sent)
     bed.backend.is_down = False
     until("all lines arrive", lambda: all(set(bed.backend.streams[stream]) == set(range(sent)) for stream in STREAMS))
+    bed.expect_samples(sent)
 
 
 def main() -> None:

@@ -221,7 +221,7 @@ class Rollout(ZonedTier):
 
 
 class Upgrade(Rollout):
-    """The same, from a release without zones, to which one node is then rolled back."""
+    """The same, from the last release, to which one node is then rolled back."""
 
     def __init__(self, corten, directory):
         super().__init__(corten, directory, sys.argv[2])

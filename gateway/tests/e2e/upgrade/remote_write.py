@@ -1,6 +1,6 @@
 """Upgrades a cluster and rolls it back while Prometheus 3 writes to it through a load balancer.
 
-The backend is down while the routing key changes to targets and back. It has no out-of-order window, and must end up
+The backend is down during most of both rollouts. It has no out-of-order window, and must end up
 with exactly the samples that the sender has in its own database.
 
 Usage: remote_write.py PATH_OF_CORTEN PATH_OF_OLD_CORTEN PATH_OF_PROMETHEUS_3
@@ -105,18 +105,17 @@ class WrittenTier(Tier):
         node.command[0] = binary
         node.start()
         require("all nodes are on the ring", lambda: all(n.metric("corten_cluster_ring_members") == 3 for n in self.nodes))
+        self.require_key()
         self.wait_for_new_samples()
         print(f"{node.log.stem} runs the {'new' if binary is self.new else 'old'} version", flush=True)
 
-    def require_key(self, key):
-        """Waits until the upgraded nodes have agreed on a key. With None, they use the released one."""
+    def require_key(self):
+        """Waits until the nodes of both versions route by target."""
 
         def has_key(node):
-            return json.loads(get(node.port, "/api/v0/cluster"))["routingKeys"].get(RECEIVER) == key
+            return json.loads(get(node.port, "/api/v0/cluster"))["routingKeys"].get(RECEIVER) == BY_TARGET
 
-        upgraded = [node for node in self.nodes if node.command[0] is self.new]
-        require(f"the routing key is {key}", lambda: all(map(has_key, upgraded)))
-        self.wait_for_new_samples()
+        require(f"the routing key is {BY_TARGET}", lambda: all(map(has_key, self.nodes)))
 
     def apply_faults(self):
         first, second, third = self.nodes
@@ -125,11 +124,8 @@ class WrittenTier(Tier):
         self.prometheus.stop()
         print("stopped the backend", flush=True)
         self.restart(second, self.new)
-        self.require_key(None)
         self.restart(third, self.new)
-        self.require_key(BY_TARGET)
         self.restart(first, self.old)
-        self.require_key(None)
         self.prometheus.start()
         print("started the backend", flush=True)
         self.restart(second, self.old)

@@ -2,7 +2,7 @@
 
 The backend is down during each roll, so every node restarts with a backlog that the other version wrote.
 
-Requires only the standard library. Usage: roll.py PATH_OF_CORTEN PATH_OF_OLD_CORTEN...
+Requires only the standard library. Usage: roll.py PATH_OF_CORTEN PATH_OF_OLD_CORTEN
 """
 
 import collections
@@ -19,13 +19,12 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tier import TIMEOUT, Client, Server, free_ports, get, require, wait_until
+from tier import Client, Server, free_ports, get, require, wait_until
 from wire import field, label, sample, snappy, unsnap
 
 NODES = 3
 TARGETS = 12
 ITEMS = 6  # per request
-UNKNOWN_QUEUE = re.compile(r"not in the configuration.* component=(inherited|parked)-queue/")
 
 CONFIGURATION = """
 otelcol.receiver.otlp "in" {
@@ -209,9 +208,6 @@ class Rollout:
             }
             self.nodes.append(Server(command, admin, directory / f"node-{n}.log", environment))
 
-    def wal_format(self, node):
-        return next((self.directory / node.log.stem).rglob("format")).read_text()
-
     def is_one_cluster(self):
         views = (json.loads(get(node.port, "/api/v0/web/peers")) for node in self.nodes)
         return all([peer["state"] for peer in view] == ["participant"] * NODES for view in views)
@@ -236,29 +232,6 @@ class Rollout:
             print(f"restarted {node.log.stem} as {binary} with {backlog:.0f} queued items", flush=True)
         self.backend.is_up = True
 
-    def roll_back_to_older_format(self):
-        for node in self.nodes:
-            # Shutdown stops the node's inputs and drains its queues.
-            node.stop()
-            refusal = subprocess.run(
-                [self.old, *node.command[1:]], env=node.environment, capture_output=True, timeout=TIMEOUT, check=False
-            )
-            if refusal.returncode == 0 or b"format" not in refusal.stderr:
-                raise SystemExit(f"the old version did not refuse the newer WAL: {refusal.stderr}")
-            shutil.rmtree(self.directory / node.log.stem)
-            self.rejoin(node, self.old)
-            print(f"restarted {node.log.stem} as {self.old} with an empty WAL", flush=True)
-
-    def recover_handed_off_data(self):
-        """A build without handoffs keeps the queues that it does not know, until the new version delivers them."""
-        nodes = [node for node in self.nodes if UNKNOWN_QUEUE.search(node.log.read_text())]
-        for binary in (self.new, self.old):
-            for node in nodes:
-                node.stop()
-                self.rejoin(node, binary)
-                print(f"restarted {node.log.stem} as {binary} to recover its queues", flush=True)
-            self.verify_delivery()
-
     def verify_delivery(self):
         expected = [
             item
@@ -281,19 +254,13 @@ class Rollout:
             node.start()
         require("every node sees all nodes as active", self.is_one_cluster)
         require("every target has one owner", self.record_owners)
-        old_format = self.wal_format(self.nodes[0])
         stop = threading.Event()
         with ThreadPoolExecutor(len(self.clients)) as pool:
             clients = [pool.submit(client.run, stop) for client in self.clients.values()]
             try:
                 self.roll_with_backlog(self.new)
                 self.verify_delivery()
-                if self.wal_format(self.nodes[0]) == old_format:
-                    self.roll_with_backlog(self.old)
-                    if b"decommission" not in subprocess.check_output([self.old, "cluster", "--help"]):
-                        self.recover_handed_off_data()
-                else:
-                    self.roll_back_to_older_format()
+                self.roll_with_backlog(self.old)
             finally:
                 stop.set()
                 for client in clients:
@@ -302,18 +269,17 @@ class Rollout:
 
 
 def main():
-    for old in sys.argv[2:]:
-        directory = pathlib.Path(tempfile.mkdtemp(prefix="corten-upgrade-"))
-        rollout = Rollout(old, sys.argv[1], directory)
-        try:
-            rollout.check()
-        except BaseException:
-            print(f"logs and data are in {directory}", file=sys.stderr)
-            raise
-        finally:
-            for node in rollout.nodes:
-                node.kill()
-        shutil.rmtree(directory)
+    directory = pathlib.Path(tempfile.mkdtemp(prefix="corten-upgrade-"))
+    rollout = Rollout(sys.argv[2], sys.argv[1], directory)
+    try:
+        rollout.check()
+    except BaseException:
+        print(f"logs and data are in {directory}", file=sys.stderr)
+        raise
+    finally:
+        for node in rollout.nodes:
+            node.kill()
+    shutil.rmtree(directory)
 
 
 if __name__ == "__main__":
