@@ -108,10 +108,10 @@ fn list_files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The README and all pages under `docs`, by absolute path.
+/// The README, the changelog and all pages under `docs`, by absolute path.
 fn read_manual() -> BTreeMap<PathBuf, MarkdownPage> {
     let mut paths = list_files(&root().join("docs"), "md");
-    paths.push(root().join("README.md"));
+    paths.extend(["README.md", "CHANGELOG.md"].map(|name| root().join(name)));
     let pages = paths.into_iter().map(|path| {
         let page = MarkdownPage::parse(&fs::read_to_string(&path).unwrap());
         (path, page)
