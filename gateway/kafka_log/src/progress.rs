@@ -1,6 +1,6 @@
 //! Finds the fronts of the partitions that this node does not own, for the [order](crate::order).
 //!
-//! They follow from the group's commits, so the owner can be dead or run an earlier version.
+//! They follow from the group's commits, so the owner can be dead.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

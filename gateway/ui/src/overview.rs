@@ -341,7 +341,7 @@ impl OverviewPage {
     }
 }
 
-/// Completes a headline with its first cause. Members of earlier versions report no causes.
+/// Completes a headline with its first cause, if it has one.
 fn headline(summary: &str, causes: &[HealthProblem]) -> String {
     match causes.first() {
         Some(HealthProblem {

@@ -2,7 +2,7 @@
 //!
 //! RocksDB replays any log file that it finds, and its repair adopts any SST file. So each batch
 //! starts with the ID, and each SST file has it as a property. Files of earlier releases have none
-//! and are trusted, and earlier releases ignore it.
+//! and are trusted.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};

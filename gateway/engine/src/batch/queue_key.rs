@@ -196,7 +196,6 @@ pub fn dead_letters_name(component: &str, tenant: &str) -> String {
 }
 
 /// Follows the tenant in the name of a queue of capped letters. It is not valid in a tenant's name.
-/// Earlier versions read it as part of that name, and so can list and replay the letters.
 const CAPPED: &str = "[capped]";
 
 /// Like [`dead_letters_name`], for the letters of which only the newest are kept.

@@ -1,8 +1,8 @@
 //! Backs up the lines of incomplete records, because their file may be deleted after a crash.
 //!
 //! The committed position stays before these lines, and decides which of them are still needed. A
-//! backup that is outdated, or that an older release ignores, therefore causes no duplicates or
-//! gaps. Backups are not fsynced, because most are deleted within seconds.
+//! backup that is outdated therefore causes no duplicates or gaps. Backups are not fsynced, because
+//! most are deleted within seconds.
 
 use std::{
     collections::BTreeMap,

@@ -9,8 +9,8 @@
 //! | `@KEY-missing` | the running time at which the target was last present |
 //! | `@KEY-path-INDEX-TEXT` | the number of parts of the file's path, of which this name holds one |
 //!
-//! Earlier releases ignore the annotations, which start with `@`. They may give the slot to another
-//! target, so an annotation applies only to the key in its name.
+//! Annotations start with `@`. A stored slot may have passed to another target without them, so an
+//! annotation applies only to the key in its name.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -41,8 +41,7 @@ pub(super) struct SlotTable {
     /// The names of the numbers of each slot.
     names: Vec<String>,
     pub(super) slots: BTreeMap<u64, PositionSlot>,
-    /// The unused slot numbers below `end`. The lowest is reused first, because earlier releases
-    /// create counters for all slots up to the highest.
+    /// The unused slot numbers below `end`. The lowest is reused first, which keeps `end` small.
     free: BTreeSet<usize>,
     end: usize,
     /// The names of counters to remove. The WAL refuses that while a counter has a handle.

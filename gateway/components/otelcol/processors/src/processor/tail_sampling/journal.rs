@@ -44,8 +44,8 @@ const REMOVED_THRESHOLD: u64 = u64::MAX;
 /// Marks the threshold of a [`ThresholdUpdate::RaiseWithRandomness`].
 const RANDOMNESS_FLAG: u64 = 1 << 63;
 
-/// The attributes of a record, which earlier versions ignore. The field numbers are above those of
-/// telemetry records, because the `corten wal` commands decode all records alike.
+/// The attributes of a record. The field numbers are above those of telemetry records, because the
+/// `corten wal` commands decode all records alike.
 #[derive(Message)]
 struct JournalAttributes {
     /// One for each sampled trace of the page, or none without `record_probability`.

@@ -515,8 +515,8 @@ impl SamplingWorker {
         });
     }
 
-    /// The last record that a journal page may cover. After a restart, also of an earlier version,
-    /// the spans of sampled traces up to there count as forwarded, so none may be in the outbox.
+    /// The last record that a journal page may cover. After a restart, the spans of sampled traces
+    /// up to there count as forwarded, so none may be in the outbox.
     fn covered_position(&self) -> wal::Position {
         let outgoing = self.outgoing.as_ref();
         outgoing.map_or(self.read, |outgoing| outgoing.limit_position(self.read))
