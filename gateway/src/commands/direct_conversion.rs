@@ -1,12 +1,12 @@
-//! Converts the file of `--config.format`. Unlike `corten convert`, this knows the environment and
-//! the stability level that the result runs with.
+//! Converts the file of `--config.format`. Unlike `corten convert`, this knows the environment
+//! that the result runs with.
 
 use std::{cell::RefCell, collections::BTreeSet, env, path::Path};
 
 use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
 
 use super::convert::{is_implemented, read_matching};
-use crate::cli::{ConfigOptions, StabilityLevel};
+use crate::cli::ConfigOptions;
 
 pub(super) fn convert(
     format: Format,
@@ -27,16 +27,6 @@ pub(super) fn convert(
 
     if format == Format::Filebeat {
         report_unset_variables(&all_text.borrow(), &mut conversion);
-    }
-
-    // Whole records can need experimental components, and a file that runs without them must not fail.
-    let may_use_records = matches!(options.stability, StabilityLevel::Experimental)
-        && conversion.runnable(false).is_some();
-    if format == Format::Fluentbit && flags.is_empty() && !may_use_records {
-        let lines = ::convert::convert_fluent_bit_lines(text, is_implemented);
-        if lines.runnable(options.bypass_conversion_errors).is_some() {
-            return lines;
-        }
     }
     conversion
 }

@@ -141,6 +141,8 @@ impl ConversionResult {
 /// The flag that makes Promtail and Grafana Agent expand variables and unescape double backslashes.
 const EXPAND: [&str; 2] = ["-config.expand-env", "-config.expand-env=true"];
 
+const ALREADY_ALLOY: &str = "this file is already in Alloy syntax and needs no conversion";
+
 /// Converts a configuration. `flags` are the source program's command-line flags; any that do not
 /// affect the configuration are rejected. Parts without an available component are reported as
 /// errors.
@@ -194,14 +196,11 @@ pub fn convert_at(
         |root: &YamlNode, exists: Exists| prometheus::convert(root, source, exists, read_files);
     let convert_tree: &dyn Fn(&YamlNode, Exists) -> (table::Converter, BlockBody) = match format {
         Format::Filebeat => &convert_filebeat,
-        Format::Fluentbit if is_alloy_syntax(&text) => &fluentbit::convert,
-        Format::Fluentbit => return convert_fluent_bit(&text, exists, read_files),
-        Format::Fluentd => {
-            return match fluentd::convert(&text, read_files) {
-                Ok((report, body)) => finish_conversion(report, &body),
-                Err(error) => failed_conversion(Some(error.line), error.message),
-            };
+        Format::Fluentbit if is_alloy_syntax(&text) => {
+            return failed_conversion(None, ALREADY_ALLOY.to_owned());
         }
+        Format::Fluentbit => return finish_fluent(fluentbit::convert(&text, read_files)),
+        Format::Fluentd => return finish_fluent(fluentd::convert(&text, read_files)),
         Format::Otelcol => &convert_collector,
         Format::Prometheus => &convert_prometheus,
         Format::Promtail => &promtail::convert,
@@ -211,15 +210,13 @@ pub fn convert_at(
 
     let root = match format {
         Format::Filebeat => filebeat::read(&text),
-        Format::Fluentbit => fluentbit::read(&text),
         Format::Vector if toml::is_toml(&text) => toml::read(&text),
         Format::Vector => yaml::read_with_variables(&text),
         _ => yaml::read(&text),
     };
     let is_map = |root: &YamlNode| matches!(root.content, NodeContent::Map(_));
     if !root.as_ref().is_ok_and(is_map) && is_alloy_syntax(&text) {
-        let reason = "this file is already in Alloy syntax and needs no conversion";
-        return failed_conversion(None, reason.to_owned());
+        return failed_conversion(None, ALREADY_ALLOY.to_owned());
     }
 
     let root = match root {
@@ -228,37 +225,6 @@ pub fn convert_at(
     };
     let (converter, body) = convert_tree(&root, exists);
     finish_conversion(converter.report, &body)
-}
-
-/// Converts a Fluent Bit file to `loki.*` and `prometheus.*` components, which forward each line as
-/// it was read. They need a lower stability level than the components for whole records.
-pub fn convert_fluent_bit_lines(text: &str, exists: Exists) -> ConversionResult {
-    match fluentbit::read(text) {
-        Ok(root) => {
-            let (converter, body) = fluentbit::convert(&root, exists);
-            finish_conversion(converter.report, &body)
-        }
-        Err(error) => failed_conversion(Some(error.line), error.message),
-    }
-}
-
-/// Uses whole records, unless forwarding lines is exact or is the only way to run the file.
-fn convert_fluent_bit(text: &str, exists: Exists, read_files: ReadFiles<'_>) -> ConversionResult {
-    let lines = convert_fluent_bit_lines(text, exists);
-    if lines.accepted(false).is_some() {
-        return lines;
-    }
-
-    let records = match fluentbit::record_model::convert(text, read_files) {
-        Ok(Some((report, body))) => finish_conversion(report, &body),
-        Ok(None) => return lines,
-        Err(error) => failed_conversion(Some(error.line), error.message),
-    };
-    if records.runnable(false).is_none() && lines.runnable(false).is_some() {
-        lines
-    } else {
-        records
-    }
 }
 
 /// Whether the text is already in Alloy syntax.
@@ -275,6 +241,15 @@ fn failed_conversion(line: Option<usize>, reason: String) -> ConversionResult {
         diagnostics: report.finish(),
         alloy_engines: Vec::new(),
         unset_variables: Vec::new(),
+    }
+}
+
+fn finish_fluent(
+    result: Result<(ConversionReport, BlockBody), yaml::SyntaxError>,
+) -> ConversionResult {
+    match result {
+        Ok((report, body)) => finish_conversion(report, &body),
+        Err(error) => failed_conversion(Some(error.line), error.message),
     }
 }
 

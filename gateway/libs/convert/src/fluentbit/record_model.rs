@@ -25,36 +25,20 @@ use crate::{
     yaml::SyntaxError,
 };
 
-/// Plugins for metrics, traces and cluster events, which only the line converter has.
-const LINE_PLUGINS: [&str; 7] = [
-    "fluentbit_metrics",
-    "kubernetes_events",
-    "node_exporter_metrics",
-    "opentelemetry",
-    "prometheus_exporter",
-    "prometheus_remote_write",
-    "prometheus_scrape",
-];
-
 /// Limits the copies of the filters that `rewrite_tag` needs.
 const REWRITES_MAX: usize = 4;
 
-/// Converts a configuration, unless it has one of [`LINE_PLUGINS`].
+/// Converts a configuration.
 pub(crate) fn convert(
     text: &str,
     read_files: crate::ReadFiles<'_>,
-) -> Result<Option<(ConversionReport, BlockBody)>, SyntaxError> {
+) -> Result<(ConversionReport, BlockBody), SyntaxError> {
     let mut files = IncludedFiles::new(text, read_files);
     let root =
         reader::read(text, &mut files).map_err(|error| files.locate(error.line, error.message))?;
     for plugin in root.sections(&["input", "filter", "output"]) {
-        let name = plugin_name(plugin);
-        let exports_otlp = plugin.name == "output" && name == "opentelemetry";
-        if LINE_PLUGINS.contains(&name.as_str()) && !exports_otlp {
-            return Ok(None);
-        }
         plugin.ignore("alias", "");
-        plugin.ignore("log_level log_suppress_interval retry_limit buffer_* emitter_* mem_buf_limit net.* storage.* thread* workers tls.debug", super::QUEUED_IN_WAL);
+        plugin.ignore("log_level log_suppress_interval retry_limit buffer_* emitter_* mem_buf_limit net.* storage.* thread* workers tls.debug", "accepted data is queued in the WAL until it is delivered");
     }
     check_service(&root);
     for section in root.sections(&["storage"]) {
@@ -99,7 +83,7 @@ pub(crate) fn convert(
 
     let mut report = ConversionReport::default();
     root.collect_diagnostics(&mut report);
-    Ok(Some((files.locate_all(report), components.into_body())))
+    Ok((files.locate_all(report), components.into_body()))
 }
 
 /// Assigns the labels of the line converter, so that queues and offsets carry over between the two.

@@ -1,7 +1,5 @@
 //! The parsers that ship with Fluent Bit, which configurations use without defining them.
 
-use crate::yaml::{MapEntry, NodeContent, YamlNode};
-
 const CRI_LINE: &str = r"^(?<time>\S+) (?<stream>std(?:out|err)) (?<logtag>\S*) (?<message>.*)";
 
 /// The combined log format. More fields may follow, as they do in the nginx image.
@@ -26,15 +24,4 @@ pub(super) fn settings(name: &str) -> Option<[(&'static str, &'static str); 4]> 
         ("time_format", time_format),
         ("time_keep", time_keep),
     ])
-}
-
-/// Returns the definition of a parser for which `loki.process` has no stage of its own.
-pub(super) fn definition(name: &str, line: usize) -> Option<YamlNode> {
-    let entries = settings(name)
-        .filter(|_| name == "nginx")?
-        .map(|(key, value)| MapEntry::new(key.to_owned(), line, YamlNode::string(line, value)));
-    Some(YamlNode {
-        line,
-        content: NodeContent::Map(entries.into()),
-    })
 }

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use super::super::classic;
 use crate::{
     body::quote,
     fluentd::{directive::Directive, includes::IncludedFiles},
@@ -73,10 +72,17 @@ pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directiv
     Ok(reader.root)
 }
 
+/// The classic format starts with a section or a command.
+fn is_classic_format(text: &str) -> bool {
+    let mut lines = text.lines().map(str::trim);
+    let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+    first.is_some_and(|line| line.starts_with(['[', '@']))
+}
+
 impl SectionReader<'_, '_> {
     fn read_file(&mut self, first_line: usize, text: &str) -> Result<(), SyntaxError> {
         let text = text.trim_start_matches('\u{feff}');
-        if classic::is_classic_format(text) {
+        if is_classic_format(text) {
             self.read_classic(first_line, text)
         } else {
             self.read_yaml(&crate::yaml::read(&("\n".repeat(first_line - 1) + text))?)
@@ -114,7 +120,10 @@ impl SectionReader<'_, '_> {
                 continue;
             }
 
-            let (key, value) = classic::split_name_and_value(content);
+            let (key, value) = content
+                .split_once(char::is_whitespace)
+                .unwrap_or((content, ""));
+            let value = value.trim();
             if let Some((name, _)) = content
                 .strip_prefix('[')
                 .and_then(|rest| rest.split_once(']'))
