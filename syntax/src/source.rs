@@ -6,6 +6,8 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use encoding_rs::UTF_8;
+
 /// Maximum size of a source file in bytes. It is about 100 times a typical configuration and keeps
 /// offsets within 32 bits.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
@@ -52,7 +54,10 @@ impl SourceFile {
     /// lexer reports the first one. UTF-16 with a byte order mark is decoded, because Windows
     /// shells write it.
     pub fn from_bytes(name: impl Into<String>, bytes: &[u8]) -> Self {
-        if let Some(text) = decode_utf16(bytes) {
+        // A UTF-8 mark stays in the text, because cluster nodes compare a hash of it.
+        if let (text, encoding, false) = UTF_8.decode(bytes)
+            && encoding != UTF_8
+        {
             return Self::new(name, text);
         }
         let invalid_at = std::str::from_utf8(bytes)
@@ -168,21 +173,6 @@ impl SourceFile {
     }
 }
 
-/// Decodes UTF-16 if the bytes start with a byte order mark.
-fn decode_utf16(bytes: &[u8]) -> Option<String> {
-    let (mark, rest) = bytes.split_first_chunk()?;
-    let unit = match mark {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let (units, []) = rest.as_chunks() else {
-        return None;
-    };
-    let units: Vec<u16> = units.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok()
-}
-
 fn is_continuation(byte: u8) -> bool {
     byte & 0xC0 == 0x80
 }
@@ -260,5 +250,10 @@ mod tests {
         }
         let odd = SourceFile::from_bytes("a", &little[..5]);
         assert_eq!(odd.invalid_at(), Some(0));
+        let marked = "\u{feff}a = 1";
+        assert_eq!(
+            SourceFile::from_bytes("a", marked.as_bytes()).text(),
+            marked
+        );
     }
 }

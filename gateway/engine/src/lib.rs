@@ -21,6 +21,7 @@ mod storage;
 pub mod task;
 pub mod telemetry;
 pub mod tenancy;
+pub mod text;
 pub mod trace_tracker;
 
 /// Makes an async function return a boxed future. Use it on functions that other crates call:

@@ -85,11 +85,13 @@ fn parse_override(setting: &str) -> Result<SourceFile, CommandError> {
 
 /// Reads the value of `${file:PATH}`.
 pub(super) fn read_value_file(path: &str) -> io::Result<String> {
-    let text = io::read_to_string(File::open(path)?.take(FILE_BYTES_MAX as u64 + 1))?;
-    if text.len() > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    let mut file = File::open(path)?.take(FILE_BYTES_MAX as u64 + 1);
+    file.read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!(
             "the file exceeds {FILE_BYTES_MAX} bytes"
         )));
     }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(engine::text::decode(&bytes)?.into_owned())
 }

@@ -1,7 +1,8 @@
 //! Parses target groups, as used by file and HTTP service discovery.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt};
 
+use encoding_rs::UTF_8;
 use serde::{
     Deserialize, Deserializer,
     de::{Error, MapAccess, SeqAccess, Visitor},
@@ -57,8 +58,8 @@ pub fn parse_json(
     list.charge(text.len())?;
 
     // Go tolerates invalid UTF-8.
-    let text = decode_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
-    let mut parser = serde_json::Deserializer::from_str(strip_bom(&text));
+    let (text, ..) = UTF_8.decode(text);
+    let mut parser = serde_json::Deserializer::from_str(&text);
     parser
         .deserialize_any(&mut list)
         .and_then(|()| parser.end())
@@ -79,41 +80,16 @@ pub fn parse_yaml(
 ) -> Result<Vec<Target>, TargetGroupError> {
     let invalid =
         |cause: String| TargetGroupError(format!("invalid list of target groups: {cause}"));
-    let text = match decode_utf16(text) {
-        Some(text) => text,
-        None => std::str::from_utf8(text)
-            .map_err(|error| invalid(error.to_string()))?
-            .into(),
-    };
+    let text = crate::text::decode(text).map_err(|error| invalid(error.to_string()))?;
 
     let mut list = TargetList::new(source, bytes_max);
     list.charge(YAML_EXPANSION * text.len())?;
-    let groups = parse_yaml_texts(strip_bom(&text)).map_err(invalid)?;
+    let groups = parse_yaml_texts(&text).map_err(invalid)?;
     let groups = Vec::<Value>::from_value(&groups).map_err(|error| invalid(error.to_string()))?;
     for group in groups.iter().filter(|group| !matches!(group, Value::Null)) {
         list.add(TargetGroup::from_value(group).map_err(invalid)?)?;
     }
     Ok(list.targets)
-}
-
-/// The byte order mark that Windows tools write.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
-fn strip_bom(text: &str) -> &str {
-    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
-}
-
-/// Decodes UTF-16 with a byte order mark, which PowerShell writes.
-fn decode_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return None,
-    };
-    let units = rest.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
-    let letters = char::decode_utf16(units);
-    let letters = letters.map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER));
-    Some(letters.collect())
 }
 
 impl<'de> Deserialize<'de> for TargetGroup {
@@ -328,7 +304,7 @@ mod tests {
         let json = "[{\"Targets\": [\"a:1\"], \"Labels\": {\"town\": \"K\u{f6}ln\"}}]\r\n";
         type Parse = fn(&[u8], SourceLabel<'_>, u64) -> Result<Vec<Target>, TargetGroupError>;
         for (text, parse) in [(yaml, parse_yaml as Parse), (json, parse_json)] {
-            let marked = format!("{BYTE_ORDER_MARK}{text}");
+            let marked = format!("\u{feff}{text}");
             let units = || marked.encode_utf16();
             for saved in [
                 marked.clone().into_bytes(),

@@ -218,10 +218,12 @@ impl SettingValue {
             Self::File(path) | Self::AuthorizationFile(path) => path,
         };
         // An unreadable file matches no value, and only the same unreadable file of another node.
-        let Ok(content) = std::fs::read_to_string(path) else {
+        let content =
+            std::fs::read(path).and_then(|bytes| Ok(crate::text::decode(&bytes)?.into_owned()));
+        let Ok(content) = content else {
             return Some(format!("unreadable {}", path.display()));
         };
-        let content = content.trim_start_matches('\u{feff}').trim();
+        let content = content.trim();
         match self {
             Self::AuthorizationFile(_) => basic_user(content),
             _ => Some(content.to_owned()),

@@ -41,8 +41,9 @@ impl SharedFiles {
         ] {
             let path = variable(name).map(PathBuf::from);
             let path = path.or_else(|| Some(PathBuf::from(variable("HOME")?).join(default)));
-            let text = path.and_then(|path| fs::read_to_string(path).ok());
-            let text = normalize_profiles(&text.unwrap_or_default());
+            let bytes = path.and_then(|path| fs::read(path).ok());
+            let bytes = bytes.unwrap_or_default();
+            let text = normalize_profiles(&engine::text::decode(&bytes).unwrap_or_default());
             contents = contents.with_contents(EnvConfigFileKind::Config, text);
         }
         let files = contents.clone().build();
@@ -109,14 +110,14 @@ pub(super) fn escape_name(name: &str) -> String {
     utf8_percent_encode(name, REJECTED).to_string()
 }
 
-/// Rewrites the forms that the SDK's parser rejects or misreads: a byte order mark, indented
-/// lines, stray lines, and profile names that are quoted or lack the `profile` prefix.
+/// Rewrites the forms that the SDK's parser rejects or misreads: indented lines, stray lines, and
+/// profile names that are quoted or lack the `profile` prefix.
 fn normalize_profiles(text: &str) -> String {
     let mut normalized = String::new();
     // The indentation of a key without a value, such as `s3 =`, which starts nested settings.
     let mut parent_indent = None;
 
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let trimmed = line.trim();
         if let Some((title, _)) = trimmed
             .strip_prefix('[')

@@ -92,7 +92,7 @@ pub(super) async fn read_named_file(
 async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, ComponentError> {
     match tokio::fs::read(path).await {
         Ok(text) => {
-            let text = String::from_utf8_lossy(&text);
+            let (text, ..) = encoding_rs::UTF_8.decode(&text);
             let entries = parse_entries(&text);
             if is_corrupt(&text) {
                 let count = entries.len();
@@ -111,7 +111,7 @@ async fn read_file(path: &Path) -> Result<Vec<PositionEntry>, ComponentError> {
 
 /// Whether the file is invalid YAML, for example truncated or zeroed by a crash.
 fn is_corrupt(text: &str) -> bool {
-    let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let mut parser = Parser::new_from_str(text);
     loop {
         match parser.next_event() {
             Some(Ok((Event::StreamEnd, _))) | None => return false,
@@ -123,7 +123,6 @@ fn is_corrupt(text: &str) -> bool {
 
 /// Parses a positions file. For a truncated file, returns the entries before the cut.
 pub(super) fn parse_entries(text: &str) -> Vec<PositionEntry> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut next = move || Some(parser.next_event()?.ok()?.0);
     let mut entries = Vec::new();

@@ -1,7 +1,6 @@
 //! Posts bodies with the settings of a `client` block.
 
 use std::{
-    borrow::Cow,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -274,14 +273,11 @@ pub(crate) fn describe_response(response: &BackendResponse) -> String {
     }
 }
 
-fn body_start(response: &BackendResponse) -> Cow<'_, str> {
-    String::from_utf8_lossy(&response.body[..response.body.len().min(ERROR_BYTES_MAX)])
-}
-
 /// Whether a response comes from a login page or a proxy instead of the store's API.
 fn is_page(response: &BackendResponse) -> bool {
-    let text = body_start(response).to_ascii_lowercase();
-    let text = text.trim_start_matches('\u{feff}').trim_start();
+    let start = &response.body[..response.body.len().min(ERROR_BYTES_MAX)];
+    let (text, ..) = encoding_rs::UTF_8.decode(start);
+    let text = text.trim_start().to_ascii_lowercase();
     text.starts_with('<') && (text.contains("<html") || text.contains("<!doctype"))
 }
 

@@ -8,7 +8,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use syntax::SourceFile;
 
 use super::metric::{self, FileError, MetricQuery};
 use crate::log_once::LogOnce;
@@ -85,11 +84,10 @@ impl MetricsFile {
 }
 
 fn parse_file(path: &Path, bytes: &[u8]) -> Result<Metrics, FileError> {
-    let file = SourceFile::from_bytes("", bytes);
-    let text = file.text().trim_start_matches('\u{feff}');
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     if path.to_string_lossy().to_lowercase().ends_with("toml") {
-        metric::from_toml(text)
+        metric::from_toml(&text)
     } else {
-        metric::from_yaml(text)
+        metric::from_yaml(&text)
     }
 }

@@ -5,8 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use syntax::SourceFile;
-
 const FILE: &str = "tnsnames.ora";
 
 /// Maximum depth of `IFILE` includes, as in Oracle's clients.
@@ -45,8 +43,8 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Alia
         file: file.to_owned(),
         source,
     })?;
-    let source = SourceFile::from_bytes("", &bytes);
-    let lines = source.text().trim_start_matches('\u{feff}').lines();
+    let (source, ..) = encoding_rs::UTF_8.decode(&bytes);
+    let lines = source.lines();
     let text = lines.map(without_comment).collect::<Vec<_>>().join("\n");
 
     let mut rest = &*text;

@@ -76,8 +76,8 @@ impl PemSource {
             });
         }
 
-        let text = String::from_utf8_lossy(&text);
-        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+        let (text, ..) = encoding_rs::UTF_8.decode(&text);
+        let lines = text.split(['\n', '\r']);
         Ok(lines.map(str::trim).collect::<Vec<_>>().join("\n"))
     }
 

@@ -31,10 +31,9 @@ impl MessageSplitter {
 
     /// Appends a message's lines, and returns the number of lines that it dropped.
     pub(super) fn split(&self, message: &[u8], lines: &mut Vec<RecordLine>) -> u64 {
-        let text = String::from_utf8_lossy(message);
-        let text = text.trim_start_matches('\u{feff}');
+        let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(message);
         let requoted;
-        let mut found = parse_records(text);
+        let mut found = parse_records(&text);
         if found.is_none() && text.contains('\'') {
             // Azure Functions writes some objects with single quotes.
             requoted = text.replace('\'', "\"");

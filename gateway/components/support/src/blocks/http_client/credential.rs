@@ -49,8 +49,9 @@ impl CredentialSource {
         if length > FILE_BYTES_MAX {
             return Err(CredentialsError::FileTooLarge { path: path.clone() });
         }
-        let text = tokio::fs::read_to_string(path).await.map_err(failed)?;
-        Ok(Secret::new(text.trim_start_matches('\u{feff}').trim()))
+        let bytes = tokio::fs::read(path).await.map_err(failed)?;
+        let text = engine::text::decode(&bytes).map_err(failed)?;
+        Ok(Secret::new(text.trim()))
     }
 }
 

@@ -10,8 +10,8 @@ const UNWATCHED: u64 = u64::MAX;
 
 pub(super) fn read_positions(path: &Path, positions: &mut LegacyPositions) -> io::Result<()> {
     let bytes = positions.read_file(path)?;
-    let text = String::from_utf8_lossy(&bytes);
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    let text = text.trim();
     // Fluentd also skips corrupt lines, which a crash can leave.
     let entries: Vec<_> = text.lines().filter_map(parse_entry).collect();
     // A file that was emptied while Fluentd had it open contains only offsets, between zero bytes.
