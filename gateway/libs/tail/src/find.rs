@@ -193,7 +193,7 @@ impl<D: FileSystem> Tailer<D> {
             return true;
         }
 
-        let default_encoding = self.next_encoding();
+        let default_encoding = self.options.encoding;
         let is_older = self.newer().next().is_some();
         // Matching contents under another ID mean that the file was rewritten or its device number
         // changed. For rotated files, which move from name to name, a short match is not enough
@@ -248,7 +248,7 @@ impl<D: FileSystem> Tailer<D> {
             return None;
         }
 
-        let default_encoding = self.next_encoding();
+        let default_encoding = self.options.encoding;
         let read = match self.newer().next() {
             Some(_) => self.read_in_any_file(&mut text, &stat, true),
             None => self.read_before(&mut text, &stat),
@@ -524,7 +524,7 @@ impl<D: FileSystem> Tailer<D> {
         let (mut text, stat) = self.open_older(&name, format.or(self.options.format))?;
         let fingerprint = match_fingerprint(&mut text, &stat, position)?;
         let start = Some((position.offset, fingerprint));
-        Some(LogFile::new(text, stat, self.next_encoding(), start, now))
+        Some(LogFile::new(text, stat, self.options.encoding, start, now))
     }
 
     /// Finds a plain or compressed copy of the position's contents that was last modified within
@@ -654,7 +654,7 @@ impl<D: FileSystem> Tailer<D> {
         {
             let start = Some((position.offset, fingerprint));
             return EofAction::Part {
-                part: Box::new(LogFile::new(text, stat, self.next_encoding(), start, now)),
+                part: Box::new(LogFile::new(text, stat, self.options.encoding, start, now)),
                 is_current: true,
                 is_continuation: true,
             };
@@ -680,7 +680,7 @@ impl<D: FileSystem> Tailer<D> {
         between: &mut Option<UnreadFile<D>>,
         now: u64,
     ) -> Option<UnreadFile<D>> {
-        let default_encoding = self.next_encoding();
+        let default_encoding = self.options.encoding;
         while let Some((_, stat)) = self.held.front()
             && stat.id != current
         {
@@ -769,7 +769,7 @@ impl<D: FileSystem> Tailer<D> {
         let is_continuation = same.is_some();
         let starts = known.into_iter().chain(same);
         let start = starts.max_by_key(|(offset, _)| *offset);
-        let part = LogFile::new(text, stat, self.next_encoding(), start, now);
+        let part = LogFile::new(text, stat, self.options.encoding, start, now);
         Some(UnreadFile {
             part,
             is_continuation,

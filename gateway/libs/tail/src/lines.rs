@@ -14,9 +14,6 @@ pub const LINE_BYTES_MAX: usize = 2 << 20;
 /// The longest character in any encoding. Lines are never split inside a character.
 const CHAR_BYTES_MAX: usize = 4;
 
-/// Number of leading characters inspected to detect UTF-16 without a byte order mark.
-const DETECTION_CHARS: usize = 8;
-
 /// Buffers bytes until they form complete lines.
 pub(crate) struct LineSplitter {
     /// The encoding to use without a byte order mark.
@@ -120,11 +117,6 @@ impl LineSplitter {
         self.buffer.len() - self.start
     }
 
-    /// Returns the encoding, if it has been detected.
-    pub(crate) fn encoding(&self) -> Option<&'static Encoding> {
-        self.encoding
-    }
-
     fn sum(&self, at: usize, offset: u64) -> u64 {
         let head = self.head_sum.unwrap_or_else(|| {
             let (length, _) = position::hashed_lengths(offset);
@@ -161,7 +153,7 @@ impl LineSplitter {
         self.buffer.shrink_to_fit();
     }
 
-    /// Detects the encoding from the first bytes and returns whether it is known.
+    /// Looks for a byte order mark, and returns whether the encoding is known.
     fn find_encoding(&mut self, is_all: bool) -> bool {
         if self.encoding.is_some() {
             return true;
@@ -169,9 +161,7 @@ impl LineSplitter {
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
         let may_be_mark =
             |mark: &&[u8]| mark.len() > self.head.len() && mark.starts_with(&self.head);
-        // One byte cannot reveal the encoding, unless it is a complete line.
-        let is_half = self.head.len() == 1 && self.head != b"\n";
-        if !is_all && (is_half || marks.iter().any(may_be_mark)) {
+        if !is_all && marks.iter().any(may_be_mark) {
             return false;
         }
         let (encoding, length) = encoding_of(self.default_encoding, &self.head);
@@ -324,37 +314,12 @@ fn code_unit_bytes(encoding: &Encoding) -> usize {
     }
 }
 
-/// Detects the encoding from the first bytes and returns it with the length of the byte order mark.
+/// Returns the encoding of a file that starts with `head`, and the length of its byte order mark.
 pub(crate) fn encoding_of(
     default_encoding: &'static Encoding,
     head: &[u8],
 ) -> (&'static Encoding, usize) {
-    Encoding::for_bom(head).unwrap_or_else(|| (guess_encoding(default_encoding, head), 0))
-}
-
-/// Guesses the encoding of a file without a byte order mark. Some UTF-16 writers omit the mark
-/// after rotation, and others get reconfigured to write UTF-8.
-fn guess_encoding(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding {
-    let (characters, _) = head.as_chunks::<2>();
-    let mut first = characters.iter().take(DETECTION_CHARS).peekable();
-    let is_wide = default_encoding == UTF_16LE || default_encoding == UTF_16BE;
-    let is_plain = || !head.contains(&0) && head.contains(&b'\n') && str::from_utf8(head).is_ok();
-    if is_wide {
-        return if is_plain() { UTF_8 } else { default_encoding };
-    }
-    if default_encoding != UTF_8 || first.peek().is_none() {
-        return default_encoding;
-    }
-    if first
-        .clone()
-        .all(|character| character[0] != 0 && character[1] == 0)
-    {
-        UTF_16LE
-    } else if first.all(|character| character[0] == 0 && character[1] != 0) {
-        UTF_16BE
-    } else {
-        UTF_8
-    }
+    Encoding::for_bom(head).unwrap_or((default_encoding, 0))
 }
 
 /// Decodes UTF-8 with replacement characters, so that an invalid byte does not lose the line.
@@ -432,17 +397,36 @@ mod tests {
     }
 
     #[test]
-    fn detects_encoding_from_first_bytes() {
-        let wide: Vec<u8> = "log\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(split_in_chunks(UTF_8, &wide, 99).0, ["log"]);
-        assert_eq!(
-            split_in_chunks(UTF_16LE, b"plain\ntext\n", 99).0,
-            ["plain", "text"]
-        );
+    fn configured_encoding_applies_without_a_byte_order_mark() {
+        assert_eq!(split_in_chunks(UTF_8, b"l\0o\0g\0\n", 99).0, ["l\0o\0g\0"]);
+        // Also valid UTF-8 with a line break.
+        assert_eq!(split_in_chunks(UTF_16LE, b"\nN\x0bN", 99).0, ["上下"]);
         let windows = Encoding::for_label(b"windows-1252").unwrap();
         assert_eq!(split_in_chunks(windows, b"gr\xfc\xdfe\n", 99).0, ["grüße"]);
         assert_eq!(split_in_chunks(UTF_8, b"a\xffb\n", 99).0, ["a\u{fffd}b"]);
         assert_eq!(split_in_chunks(UTF_8, b"\n", 99).0, [""]);
+    }
+
+    #[test]
+    fn utf16_without_a_mark_resumes_at_a_position_of_its_raw_bytes() {
+        let first = b"a\0\n\0";
+        let around = FileFingerprint {
+            head: first.to_vec(),
+            tail: first.to_vec(),
+            line: 0,
+        };
+        let mut lines = LineSplitter::new(UTF_16LE);
+        lines.push(first);
+        let (_, (offset, sum, _)) = lines.next().unwrap();
+        assert_eq!(
+            sum,
+            position::combine_sums(position::head_sum(first), first)
+        );
+
+        let mut resumed = LineSplitter::from(UTF_16LE, offset, around);
+        assert_eq!(resumed.position(), (4, sum, 0));
+        resumed.push(b"b\0\n\0");
+        assert_eq!(resumed.next().unwrap().0, "b");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs::Encoding;
 
 use crate::{
     ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
@@ -614,13 +614,6 @@ impl<D: FileSystem> Tailer<D> {
         }
     }
 
-    /// Returns the default encoding for the log's next file.
-    pub(crate) fn next_encoding(&self) -> &'static Encoding {
-        let encoding = self.part.as_ref().and_then(|part| part.lines.encoding());
-        let is_wide = |encoding: &&Encoding| *encoding == UTF_16LE || *encoding == UTF_16BE;
-        encoding.filter(is_wide).unwrap_or(self.options.encoding)
-    }
-
     /// Handles the end of a file. Returns its remaining lines and whether there is more to read.
     fn advance(&mut self, now: u64) -> (Vec<TailedLine>, bool) {
         let found = self.disk.stat(&self.path).ok();
@@ -697,7 +690,7 @@ impl<D: FileSystem> Tailer<D> {
         else {
             return false;
         };
-        let part = LogFile::new(text, stat, self.next_encoding(), Some(start), now);
+        let part = LogFile::new(text, stat, self.options.encoding, Some(start), now);
         self.enter(part, true);
         true
     }
@@ -715,7 +708,7 @@ impl<D: FileSystem> Tailer<D> {
             self.enter_copy(copy);
             return Vec::new();
         }
-        let default_encoding = self.next_encoding();
+        let default_encoding = self.options.encoding;
         let Some(part) = &mut self.part else {
             return Vec::new();
         };
