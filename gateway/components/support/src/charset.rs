@@ -1,56 +1,19 @@
 //! Character encodings by IANA name.
 
-use std::sync::Arc;
-
 use encoding_rs::{Encoding, UTF_8, UTF_16LE, X_USER_DEFINED};
+use oem_cp::code_table;
 
 /// The upper halves of the DOS code pages, which Windows consoles still use.
-const PAGES: [(u16, &str); 9] = [
-    (
-        437,
-        "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-         └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}",
-    ),
-    (
-        850,
-        "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£Ø×ƒáíóúñÑªº¿®¬½¼¡«»░▒▓│┤ÁÂÀ©╣║╗╝¢¥┐\
-         └┴┬├─┼ãÃ╚╔╩╦╠═╬¤ðÐÊËÈıÍÎÏ┘┌█▄¦Ì▀ÓßÔÒõÕµþÞÚÛÙýÝ¯´\u{ad}±‗¾¶§÷¸°¨·¹³²■\u{a0}",
-    ),
-    (
-        852,
-        "ÇüéâäůćçłëŐőîŹÄĆÉĹĺôöĽľŚśÖÜŤťŁ×čáíóúĄąŽžĘę¬źČş«»░▒▓│┤ÁÂĚŞ╣║╗╝Żż┐\
-         └┴┬├─┼Ăă╚╔╩╦╠═╬¤đĐĎËďŇÍÎě┘┌█▄ŢŮ▀ÓßÔŃńňŠšŔÚŕŰýÝţ´\u{ad}˝˛ˇ˘§÷¸°¨˙űŘř■\u{a0}",
-    ),
-    (
-        855,
-        "ђЂѓЃёЁєЄѕЅіІїЇјЈљЉњЊћЋќЌўЎџЏюЮъЪаАбБцЦдДеЕфФгГ«»░▒▓│┤хХиИ╣║╗╝йЙ┐\
-         └┴┬├─┼кК╚╔╩╦╠═╬¤лЛмМнНоОп┘┌█▄Пя▀ЯрРсСтТуУжЖвВьЬ№\u{ad}ыЫзЗшШэЭщЩчЧ§■\u{a0}",
-    ),
-    (
-        858,
-        "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£Ø×ƒáíóúñÑªº¿®¬½¼¡«»░▒▓│┤ÁÂÀ©╣║╗╝¢¥┐\
-         └┴┬├─┼ãÃ╚╔╩╦╠═╬¤ðÐÊËÈ€ÍÎÏ┘┌█▄¦Ì▀ÓßÔÒõÕµþÞÚÛÙýÝ¯´\u{ad}±‗¾¶§÷¸°¨·¹³²■\u{a0}",
-    ),
-    (
-        860,
-        "ÇüéâãàÁçêÊèÍÔìÃÂÉÀÈôõòÚùÌÕÜ¢£Ù₧ÓáíóúñÑªº¿Ò¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-         └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}",
-    ),
-    (
-        862,
-        "אבגדהוזחטיךכלםמןנסעףפץצקרשת¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-         └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}",
-    ),
-    (
-        863,
-        "ÇüéâÂà¶çêëèïî‗À§ÉÈÊôËÏûù¤ÔÜ¢£ÙÛƒ¦´óú¨¸³¯Î⌐¬½¼¾«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-         └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}",
-    ),
-    (
-        865,
-        "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£Ø₧ƒáíóúñÑªº¿⌐¬½¼¡«¤░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-         └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}",
-    ),
+static PAGES: [(u16, &[char; 128]); 9] = [
+    (437, &code_table::DECODING_TABLE_CP437),
+    (850, &code_table::DECODING_TABLE_CP850),
+    (852, &code_table::DECODING_TABLE_CP852),
+    (855, &code_table::DECODING_TABLE_CP855),
+    (858, &code_table::DECODING_TABLE_CP858),
+    (860, &code_table::DECODING_TABLE_CP860),
+    (862, &code_table::DECODING_TABLE_CP862),
+    (863, &code_table::DECODING_TABLE_CP863),
+    (865, &code_table::DECODING_TABLE_CP865),
 ];
 
 /// The private-use character to which `x-user-defined` decodes byte 0x80.
@@ -62,7 +25,7 @@ pub struct Charset {
     /// The encoding used to decode bytes.
     pub encoding: &'static Encoding,
     /// The upper half of a DOS code page. Its bytes first decode to private-use characters.
-    page: Option<Arc<[char]>>,
+    page: Option<&'static [char; 128]>,
 }
 
 impl From<&'static Encoding> for Charset {
@@ -84,10 +47,10 @@ impl Charset {
         let mut prefixes = ["ccsid", "ibm", "cp"].into_iter();
         let number = prefixes.find_map(|prefix| name.strip_prefix(prefix));
         let number: u16 = number.unwrap_or(&name).parse().ok()?;
-        let (_, letters) = PAGES.iter().find(|(page, _)| *page == number)?;
+        let &(_, characters) = PAGES.iter().find(|(page, _)| *page == number)?;
         Some(Self {
             encoding: X_USER_DEFINED,
-            page: Some(letters.chars().collect()),
+            page: Some(characters),
         })
     }
 
@@ -102,7 +65,7 @@ impl Charset {
 
     /// Maps the private-use characters in decoded text to those of the code page.
     pub fn text(&self, read: String) -> String {
-        let Some(page) = self.page.as_ref().filter(|_| !read.is_ascii()) else {
+        let Some(page) = self.page.filter(|_| !read.is_ascii()) else {
             return read;
         };
         let letter = |letter: char| {
@@ -125,6 +88,11 @@ mod tests {
             ("cp437", b"\x80 \xc4", "Ç ─"),
             ("IBM00858", b"5 \xd5", "5 €"),
             ("852", b"\x9f", "č"),
+            ("cp855", b"\x80\xef", "ђ№"),
+            ("cp860", b"\x84\x9f", "ãÓ"),
+            ("cp862", b"\x80", "א"),
+            ("cp863", b"\x84\x8f", "Â§"),
+            ("cp865", b"\x9b\xaf", "ø¤"),
             ("IBM866", b"\x80", "А"),
             ("windows-1252", b"\x80", "€"),
         ] {
@@ -134,9 +102,6 @@ mod tests {
         }
         for name in ["", "webdings", "IBM", "cp999999", "1"] {
             assert_eq!(Charset::named(name), None, "{name}");
-        }
-        for (page, letters) in PAGES {
-            assert_eq!(letters.chars().count(), 128, "{page}");
         }
     }
 }
