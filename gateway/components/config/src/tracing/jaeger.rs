@@ -210,7 +210,7 @@ enum SamplingStrategy {
     /// Samples a fraction of all traces.
     Fraction(f64),
     /// Samples a limited number of traces per second.
-    Rate(TokenBucket),
+    Rate(Mutex<TokenBucket>),
     /// Samples by root span name.
     Operations(PerOperationSampler),
 }
@@ -254,13 +254,13 @@ impl SamplingStrategy {
         }
         let rate = response.rate_limiting_sampling.as_ref();
         let rate = rate.map_or(0.0, |rate| rate.max_traces_per_second);
-        Self::Rate(rate_bucket(rate))
+        Self::Rate(Mutex::new(rate_bucket(rate)))
     }
 
     fn keeps(&self, trace: TraceId, name: &str) -> bool {
         match self {
             Self::Fraction(fraction) => is_sampled(trace, *fraction),
-            Self::Rate(bucket) => bucket.take(),
+            Self::Rate(bucket) => bucket.lock().take(),
             Self::Operations(operations) => operations.keeps(trace, name),
         }
     }
@@ -269,13 +269,13 @@ impl SamplingStrategy {
 impl PerOperationSampler {
     fn keeps(&self, trace: TraceId, name: &str) -> bool {
         let mut rules = self.rules.lock();
-        if let Some(rule) = rules.get(name) {
+        if let Some(rule) = rules.get_mut(name) {
             return rule.keeps(trace);
         }
         if rules.len() >= self.most {
             return is_sampled(trace, self.fraction);
         }
-        let rule = OperationSampler::new(self.fraction, self.lower_bound);
+        let mut rule = OperationSampler::new(self.fraction, self.lower_bound);
         let keeps = rule.keeps(trace);
         rules.insert(name.to_owned(), rule);
         keeps
@@ -290,7 +290,7 @@ impl OperationSampler {
         }
     }
 
-    fn keeps(&self, trace: TraceId) -> bool {
+    fn keeps(&mut self, trace: TraceId) -> bool {
         // Traces sampled by fraction also count towards the minimum rate.
         let within = self.at_least.take();
         is_sampled(trace, self.fraction) || within

@@ -8,7 +8,7 @@ use std::{
 
 use engine::batch::{Refusal, RefusalKind};
 use parking_lot::Mutex;
-use support::ArgumentError;
+use support::{ArgumentError, bucket::TokenBucket};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -68,23 +68,18 @@ impl LimitStage {
     }
 
     pub(super) fn build(&self, builder: &mut StageBuilder) -> Box<dyn PipelineStage> {
-        let rate = LineRate {
-            lines_per_second: self.rate,
-            #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
-            burst: self.burst as f64,
-        };
+        #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
+        let burst = self.burst as f64;
         if !self.drop {
-            let limit = Arc::new(BlockingLimit {
-                rate,
-                bucket: Mutex::new(rate.full()),
-            });
+            let limit = Arc::new(BlockingLimit::new(self.rate, burst));
             builder.blocking_limits.push(limit.clone());
             return Box::new(limit);
         }
         let labels = usize::try_from(self.max_distinct_labels).unwrap_or(usize::MAX);
         let label = Some(&self.by_label_name).filter(|name| !name.is_empty());
         Box::new(DroppingLimit {
-            rate,
+            lines_per_second: self.rate,
+            burst,
             label: label.map(|name| (name.clone(), Arc::new(builder.drops.by_label(name)))),
             labels_max: labels.max(LABELS_MIN),
             buckets: Mutex::default(),
@@ -93,41 +88,12 @@ impl LimitStage {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-struct LineRate {
-    lines_per_second: f64,
-    burst: f64,
-}
-
-/// A token bucket. A negative balance counts lines that passed ahead of the rate.
-#[derive(Clone, Copy, Debug)]
-struct TokenBucket {
-    left: f64,
-    at: Instant,
-}
-
-impl LineRate {
-    fn full(self) -> TokenBucket {
-        TokenBucket {
-            left: self.burst,
-            at: Instant::now(),
-        }
-    }
-
-    /// Adds the tokens accrued since the last refill.
-    fn fill(self, bucket: &mut TokenBucket) {
-        let now = Instant::now();
-        let more = now.duration_since(bucket.at).as_secs_f64() * self.lines_per_second;
-        bucket.left = (bucket.left + more).min(self.burst);
-        bucket.at = now;
-    }
-}
-
 // === Dropping ===
 
 /// A rate limit that drops lines.
 struct DroppingLimit {
-    rate: LineRate,
+    lines_per_second: f64,
+    burst: f64,
     /// The label to limit by, and its drop counters.
     label: Option<(String, Arc<DropsByLabel>)>,
     labels_max: usize,
@@ -146,11 +112,8 @@ impl DroppingLimit {
             }
         }
         let bucket = buckets.entry(value.to_owned());
-        let bucket = bucket.or_insert_with(|| self.rate.full());
-        self.rate.fill(bucket);
-        let allows = bucket.left >= 1.0;
-        bucket.left -= if allows { 1.0 } else { 0.0 };
-        allows
+        let full = || TokenBucket::new(self.lines_per_second, self.burst);
+        bucket.or_insert_with(full).take()
     }
 }
 
@@ -185,15 +148,17 @@ impl PipelineStage for DroppingLimit {
 /// A rate limit that delays senders.
 #[derive(Debug)]
 pub(super) struct BlockingLimit {
-    rate: LineRate,
+    lines_per_second: f64,
+    /// A negative balance counts lines that passed ahead of the rate.
     bucket: Mutex<TokenBucket>,
 }
 
 impl BlockingLimit {
-    fn with<T>(&self, action: impl FnOnce(&mut TokenBucket) -> T) -> T {
-        let mut bucket = self.bucket.lock();
-        self.rate.fill(&mut bucket);
-        action(&mut bucket)
+    fn new(lines_per_second: f64, burst: f64) -> Self {
+        Self {
+            lines_per_second,
+            bucket: Mutex::new(TokenBucket::new(lines_per_second, burst)),
+        }
     }
 
     /// Waits until the rate allows for all lines that have passed.
@@ -203,11 +168,11 @@ impl BlockingLimit {
     pub(super) async fn open(&self, wait_max: Duration) -> Result<(), Refusal> {
         let deadline = Instant::now() + wait_max;
         loop {
-            let missing = self.with(|bucket| 1.0 - bucket.left);
+            let missing = 1.0 - self.bucket.lock().refill(Instant::now());
             if missing <= 0.0 {
                 return Ok(());
             }
-            let wait = Duration::try_from_secs_f64(missing / self.rate.lines_per_second);
+            let wait = Duration::try_from_secs_f64(missing / self.lines_per_second);
             let wait = wait.unwrap_or(RETRY_MAX).min(RETRY_MAX);
             if Instant::now() + wait > deadline {
                 return Err(Refusal {
@@ -224,7 +189,7 @@ impl BlockingLimit {
     /// Charges `lines` against the limit.
     pub(super) fn pass(&self, lines: usize) {
         #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
-        self.with(|bucket| bucket.left -= lines as f64);
+        self.bucket.lock().charge(lines as f64);
     }
 }
 
@@ -243,14 +208,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn senders_are_throttled_to_the_rate() {
-        let rate = LineRate {
-            lines_per_second: 10.0,
-            burst: 5.0,
-        };
-        let limit = BlockingLimit {
-            rate,
-            bucket: Mutex::new(rate.full()),
-        };
+        let limit = BlockingLimit::new(10.0, 5.0);
 
         let began = Instant::now();
         let mut passed = 0;
@@ -274,14 +232,7 @@ mod tests {
         sleep(retry_after).await;
         limit.open(WAIT_MAX).await.unwrap();
 
-        let rate = LineRate {
-            lines_per_second: 1e-18,
-            burst: 1.0,
-        };
-        let limit = BlockingLimit {
-            rate,
-            bucket: Mutex::new(rate.full()),
-        };
+        let limit = BlockingLimit::new(1e-18, 1.0);
         limit.pass(1);
         let refusal = limit.open(WAIT_MAX).await.unwrap_err();
         let retry_after = RETRY_MAX;

@@ -1,10 +1,14 @@
 //! Hashes, encodings and UUIDs.
 
+use std::hash::Hasher;
+
 use base64::{
     Engine, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig, general_purpose},
 };
+use fnv::FnvHasher;
 use md5::{Digest, Md5};
+use murmur3::{murmur3_32_of_slice, murmur3_x64_128_of_slice};
 use sha1::Sha1;
 use sha2::{Sha256, Sha512};
 use uuid::Builder;
@@ -22,10 +26,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
     converter("SHA256", TARGET, hex_digest::<Sha256>),
     converter("SHA512", TARGET, hex_digest::<Sha512>),
     converter("FNV", TARGET, |inputs| {
-        let text = inputs.text(0)?;
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-        Ok(Value::Int(hash as i64))
+        let mut hasher = FnvHasher::default();
+        hasher.write(inputs.text(0)?.as_bytes());
+        Ok(Value::Int(hasher.finish() as i64))
     }),
     converter("XXH3", TARGET, |inputs| {
         Ok(hex(&xxh3_64(inputs.text(0)?.as_bytes()).to_be_bytes()).into())
@@ -34,13 +37,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
         Ok(hex(&xxh3_128(inputs.text(0)?.as_bytes()).to_be_bytes()).into())
     }),
     converter("Murmur3Hash", TARGET, |inputs| {
-        Ok(hex(&murmur3(inputs.text(0)?.as_bytes()).to_le_bytes()).into())
+        let hash = murmur3_32_of_slice(inputs.text(0)?.as_bytes(), 0);
+        Ok(hex(&hash.to_le_bytes()).into())
     }),
     converter("Murmur3Hash128", TARGET, |inputs| {
-        let [one, other] = murmur3_128(inputs.text(0)?.as_bytes());
-        let one = hex(&one.to_le_bytes());
-        let other = hex(&other.to_le_bytes());
-        Ok((one + &other).into())
+        let hash = murmur3_x64_128_of_slice(inputs.text(0)?.as_bytes(), 0);
+        Ok(hex(&hash.to_le_bytes()).into())
     }),
     converter("Hex", super::kinds::BYTES, |inputs| {
         Ok(hex(&inputs.bytes_like(0)?).into())
@@ -150,64 +152,4 @@ fn decode_bytes(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
     let charset =
         charset.ok_or_else(|| EvalError::new(format!("unsupported encoding '{encoding}'")))?;
     Ok(charset.decode_without_bom_handling(bytes).0.into_owned())
-}
-
-/// `MurmurHash3_x86_32` without a seed.
-fn murmur3(bytes: &[u8]) -> u32 {
-    let scramble = |block: u32| {
-        let block = block.wrapping_mul(0xcc9e_2d51).rotate_left(15);
-        block.wrapping_mul(0x1b87_3593)
-    };
-    let (blocks, tail) = bytes.as_chunks::<4>();
-    let mut hash = blocks.iter().fold(0u32, |hash, block| {
-        let hash = (hash ^ scramble(u32::from_le_bytes(*block))).rotate_left(13);
-        hash.wrapping_mul(5).wrapping_add(0xe654_6b64)
-    });
-    let mut last = [0; 4];
-    last[..tail.len()].copy_from_slice(tail);
-    hash ^= scramble(u32::from_le_bytes(last)) ^ bytes.len() as u32;
-    hash = (hash ^ hash >> 16).wrapping_mul(0x85eb_ca6b);
-    hash = (hash ^ hash >> 13).wrapping_mul(0xc2b2_ae35);
-    hash ^ hash >> 16
-}
-
-/// `MurmurHash3_x64_128` without a seed.
-fn murmur3_128(bytes: &[u8]) -> [u64; 2] {
-    const ONE: u64 = 0x87c3_7b91_1142_53d5;
-    const OTHER: u64 = 0x4cf5_ad43_2745_937f;
-    let first = |block: u64| block.wrapping_mul(ONE).rotate_left(31).wrapping_mul(OTHER);
-    let second = |block: u64| block.wrapping_mul(OTHER).rotate_left(33).wrapping_mul(ONE);
-    let words = |block: &[u8; 16]| {
-        let number = u128::from_le_bytes(*block);
-        (number as u64, (number >> 64) as u64)
-    };
-
-    let (blocks, tail) = bytes.as_chunks::<16>();
-    let [mut one, mut other] = [0u64; 2];
-    for block in blocks {
-        let (low, high) = words(block);
-        one = (one ^ first(low)).rotate_left(27).wrapping_add(other);
-        one = one.wrapping_mul(5).wrapping_add(0x52dc_e729);
-        other = (other ^ second(high)).rotate_left(31).wrapping_add(one);
-        other = other.wrapping_mul(5).wrapping_add(0x3849_5ab5);
-    }
-
-    let mut last = [0; 16];
-    last[..tail.len()].copy_from_slice(tail);
-    let (low, high) = words(&last);
-    let length = bytes.len() as u64;
-    one ^= first(low) ^ length;
-    other ^= second(high) ^ length;
-
-    let finish = |mut hash: u64| {
-        hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
-        hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-        hash ^ hash >> 33
-    };
-    one = one.wrapping_add(other);
-    other = other.wrapping_add(one);
-    one = finish(one);
-    other = finish(other);
-    one = one.wrapping_add(other);
-    [one, other.wrapping_add(one)]
 }

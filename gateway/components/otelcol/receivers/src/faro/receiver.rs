@@ -284,7 +284,7 @@ struct FaroService {
     traces: Option<PushIngest>,
     has_logs: bool,
     maps: SourceMapStore,
-    limit: Option<TokenBucket>,
+    limit: Option<Mutex<TokenBucket>>,
     apps: Mutex<HashMap<String, TokenBucket>>,
     counters: IngestCounters,
 }
@@ -327,7 +327,7 @@ impl FaroService {
             has_logs: !logs.is_empty(),
             maps: SourceMapStore::new(&arguments.sourcemaps)?,
             limit: (enabled && strategy == RateLimitStrategy::Global)
-                .then(|| TokenBucket::new(rate, burst_size)),
+                .then(|| Mutex::new(TokenBucket::new(rate, burst_size))),
             apps: Mutex::default(),
             counters: IngestCounters {
                 logs: counter(ctx, "faro_receiver_logs", "Total number of ingested logs"),
@@ -367,7 +367,11 @@ impl FaroService {
         match head.uri.path() {
             "/collect" if head.method != Method::POST => only_post(),
             "/collect" => {
-                if self.limit.as_ref().is_some_and(|limit| !limit.take()) {
+                if self
+                    .limit
+                    .as_ref()
+                    .is_some_and(|limit| !limit.lock().take())
+                {
                     return too_many();
                 }
                 if !self.is_known(&head.headers) {

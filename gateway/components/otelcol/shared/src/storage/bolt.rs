@@ -3,7 +3,9 @@
 //! A file consists of pages. Of its two meta pages, the newest valid one points to the root of the
 //! last committed tree.
 
-use std::{fs::File, io, os::unix::fs::FileExt};
+use std::{fs::File, hash::Hasher, io, os::unix::fs::FileExt};
+
+use fnv::FnvHasher;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -187,13 +189,9 @@ impl BoltMeta {
         file.read_exact_at(&mut page, at).ok()?;
         let page = &page[HEADER_BYTES..];
         let is_one = (read_u32(page, 0).ok()?, read_u32(page, 4).ok()?) == (MAGIC, VERSION);
-        // 64-bit FNV-1a.
-        let sum = page[..56]
-            .iter()
-            .fold(0xCBF2_9CE4_8422_2325_u64, |sum, byte| {
-                (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01B3)
-            });
-        (is_one && sum == read_u64(page, 56).ok()?).then_some(Self {
+        let mut sum = FnvHasher::default();
+        sum.write(&page[..56]);
+        (is_one && sum.finish() == read_u64(page, 56).ok()?).then_some(Self {
             page_bytes: u64::from(read_u32(page, 8).ok()?),
             root: read_u64(page, 16).ok()?,
             transaction: read_u64(page, 48).ok()?,

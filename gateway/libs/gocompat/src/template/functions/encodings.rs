@@ -55,13 +55,7 @@ fn hex_digest<D: Digest>(args: Args<'_>) -> CallResult {
 }
 
 fn adler32(args: Args<'_>) -> CallResult {
-    const BASE: u32 = 65521;
-    let bytes = args[0].text()?.bytes();
-    let (one, two) = bytes.fold((1, 0), |(one, two), byte| {
-        let one = (one + u32::from(byte)) % BASE;
-        (one, (two + one) % BASE)
-    });
-    text_result((two << 16 | one).to_string())
+    text_result(adler2::adler32_slice(args[0].text()?.as_bytes()).to_string())
 }
 
 // === JSON ===

@@ -7,13 +7,13 @@ use engine::relabel::search;
 use otelcol_shared::statements::{ErrorMode, join_errors, locate_errors, pattern};
 use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
-use support::{ArgumentError, rate_limited_log::RateLimitedLog};
+use support::{ArgumentError, bucket::TokenBucket, rate_limited_log::RateLimitedLog};
 use syntax::decode::Invalid;
 
 use super::{
     adaptive::AdaptiveBlock,
     conditions::{OttlConditions, PolicyConditions, SpanCondition, StringMatcher},
-    policies::{self, AllocatedPolicy, TokenBucket},
+    policies::{self, AllocatedPolicy},
 };
 
 /// A sampling policy. `drop` policies are evaluated first and override all others. Otherwise, a
@@ -747,5 +747,5 @@ fn build_token_bucket(per_second: u64, capacity: u64) -> TokenBucket {
         0 => per_second.saturating_mul(BURST_SECONDS),
         capacity => capacity,
     };
-    TokenBucket::new(per_second, capacity)
+    TokenBucket::new(per_second as f64, capacity as f64)
 }

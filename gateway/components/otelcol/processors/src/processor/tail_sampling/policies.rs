@@ -5,9 +5,11 @@
 
 mod thresholds;
 
-use std::{sync::LazyLock, time::Duration};
+use std::{hash::Hasher, sync::LazyLock, time::Duration};
 
 use engine::trace_tracker::TraceId;
+use fnv::FnvHasher;
+use support::bucket::TokenBucket;
 use tokio::time::Instant;
 
 use super::{conditions::ConditionBits, lead_span::LeadSpan};
@@ -102,15 +104,6 @@ pub(super) enum SamplingPolicy {
     Composite(CompositeSampler),
 }
 
-/// A token bucket.
-#[derive(Clone, Debug)]
-pub(super) struct TokenBucket {
-    per_second: f64,
-    capacity: f64,
-    tokens: f64,
-    filled: Option<Instant>,
-}
-
 /// Ordered sub-policies, each with a span allocation per second.
 #[derive(Clone, Debug)]
 pub(super) struct CompositeSampler {
@@ -140,7 +133,7 @@ impl SamplingPolicy {
             salt => salt,
         };
         Self::Probabilistic {
-            salted: fnv1a(FNV_OFFSET, salt.as_bytes()),
+            salted: fnv1a(FnvHasher::default(), salt.as_bytes()),
             // The cast saturates.
             threshold: (percentage / 100.0 * u64::MAX as f64) as u64,
         }
@@ -159,9 +152,11 @@ impl SamplingPolicy {
             Self::Consistent(_) | Self::Adaptive(_) => self
                 .threshold(summary)
                 .is_some_and(|threshold| summary.lead().passes(id, threshold)),
-            Self::Probabilistic { salted, threshold } => fnv1a(*salted, id) <= *threshold,
-            Self::Spans(bucket) => bucket.try_acquire(summary.spans.into(), now),
-            Self::Bytes(bucket) => bucket.try_acquire(summary.bytes, now),
+            Self::Probabilistic { salted, threshold } => {
+                fnv1a(FnvHasher::with_key(*salted), id) <= *threshold
+            }
+            Self::Spans(bucket) => bucket.take_many(summary.spans.into(), now),
+            Self::Bytes(bucket) => bucket.take_many(summary.bytes as f64, now),
             Self::And(policies) => all_sample(policies, id, summary, now),
             Self::Not(policy) => policy.evaluate(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
@@ -189,40 +184,10 @@ fn all_sample(
     policies.iter_mut().all(samples)
 }
 
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0100_0000_01b3;
-
 /// FNV-1a, as in the Collector, so that both sample the same traces.
-fn fnv1a(state: u64, bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
-    bytes.iter().fold(state, step)
-}
-
-impl TokenBucket {
-    /// Creates a full bucket.
-    pub(super) fn new(per_second: u64, capacity: u64) -> Self {
-        let capacity = capacity as f64;
-        Self {
-            per_second: per_second as f64,
-            capacity,
-            tokens: capacity,
-            filled: None,
-        }
-    }
-
-    /// Takes `tokens` if there are enough.
-    fn try_acquire(&mut self, tokens: u64, now: Instant) -> bool {
-        let since = self.filled.replace(now);
-        let elapsed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-        let filled = self.tokens + elapsed.as_secs_f64() * self.per_second;
-        self.tokens = filled.min(self.capacity);
-        let tokens = tokens as f64;
-        let is_enough = tokens <= self.tokens;
-        if is_enough {
-            self.tokens -= tokens;
-        }
-        is_enough
-    }
+fn fnv1a(mut hasher: FnvHasher, bytes: &[u8]) -> u64 {
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 impl CompositeSampler {

@@ -300,7 +300,24 @@ fn probabilistic_sampling_is_deterministic() {
     assert_eq!(tenth, sampled("default-hash-seed", 10.0));
     assert_ne!(tenth, sampled("another", 10.0));
     // The published FNV-1a test vector for "a".
-    assert_eq!(fnv1a(FNV_OFFSET, b"a"), 0xaf63_dc4c_8601_ec8c);
+    assert_eq!(fnv1a(FnvHasher::default(), b"a"), 0xaf63_dc4c_8601_ec8c);
+}
+
+#[test]
+fn probabilistic_sampling_selects_known_traces() {
+    let mut policy = SamplingPolicy::probabilistic("", 10.0);
+    let samples = |byte: &u8| {
+        let result = policy.evaluate(&[*byte; 16], &TraceSummary::default(), Instant::now());
+        result == PolicyResult::Sampled
+    };
+    let sampled: Vec<u8> = (0..=u8::MAX).filter(samples).collect();
+    assert_eq!(
+        sampled,
+        [
+            13, 17, 33, 38, 51, 58, 73, 95, 104, 122, 126, 152, 153, 154, 156, 158, 163, 164, 171,
+            172, 185, 189, 190, 203, 243, 253, 255
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]

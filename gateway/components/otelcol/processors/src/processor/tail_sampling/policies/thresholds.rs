@@ -1,10 +1,11 @@
 //! Derives the probability with which policies sample a trace, without spending tokens.
 
 use engine::trace_tracker::TraceId;
+use fnv::FnvHasher;
 
 use super::{
     super::probability::{ThresholdUpdate, threshold_for},
-    DEFAULT_SALT, FNV_OFFSET, SamplingPolicies, SamplingPolicy, TraceSummary, fnv1a,
+    DEFAULT_SALT, SamplingPolicies, SamplingPolicy, TraceSummary, fnv1a,
 };
 use crate::processor::threshold::RejectionThreshold;
 
@@ -57,7 +58,7 @@ impl SamplingPolicy {
     fn use_trace_randomness(&mut self, name: &str) {
         match self {
             Self::Probabilistic { salted, threshold } => {
-                if *salted != fnv1a(FNV_OFFSET, DEFAULT_SALT.as_bytes()) {
+                if *salted != fnv1a(FnvHasher::default(), DEFAULT_SALT.as_bytes()) {
                     tracing::warn!(
                         policy = name,
                         "hash_salt has no effect with record_probability or an adaptive policy"
