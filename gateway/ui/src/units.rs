@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
+
 const THOUSANDS: [(f64, &str); 4] = [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")];
 const BYTES: [(f64, &str); 4] = [
     (1_099_511_627_776.0, "TiB"),
@@ -125,11 +127,7 @@ pub(crate) fn at(nanoseconds: u64) -> SystemTime {
 
 /// Formats the time of day, such as `12:00:05.250`.
 pub(crate) fn clock(time: SystemTime) -> String {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    let since = since.unwrap_or_default();
-    let moment = moment(time);
-    let time = moment.split(' ').nth(1).unwrap_or_default();
-    format!("{time}.{:03}", since.subsec_millis())
+    timestamp(time).strftime("%T%.3f").to_string()
 }
 
 /// Returns the time since `then`, or zero if it is in the future.
@@ -139,24 +137,12 @@ pub(crate) fn since(now: SystemTime, then: SystemTime) -> Duration {
 
 /// `2026-01-31 12:00:05 UTC`
 pub(crate) fn moment(time: SystemTime) -> String {
-    let seconds = time.duration_since(SystemTime::UNIX_EPOCH);
-    let seconds = seconds.unwrap_or_default().as_secs();
-    let days = seconds / 86400;
-    let rest = seconds % 86400;
-    // Years that begin in March have the leap day at their end (Howard Hinnant's `civil_from_days`).
-    let day = days + 719_468;
-    let era = day / 146_097;
-    let day = day % 146_097;
-    let year = (day - day / 1460 + day / 36524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = era * 400 + year + u64::from(month <= 2);
-    let hour = rest / 3600;
-    let minute = rest / 60 % 60;
-    let second = rest % 60;
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    timestamp(time).strftime("%F %T UTC").to_string()
+}
+
+/// Clamps a time to the years 1970 to 9999, because clients can send any timestamp.
+fn timestamp(time: SystemTime) -> Timestamp {
+    Timestamp::try_from(time.max(SystemTime::UNIX_EPOCH)).unwrap_or(Timestamp::MAX)
 }
 
 #[cfg(test)]
@@ -219,5 +205,9 @@ mod tests {
             assert_eq!(brief(nanoseconds), expected);
         }
         assert_eq!(clock(at(951_782_400_250_000_000)), "00:00:00.250");
+        assert_eq!(clock(at(0)), "00:00:00.000");
+        assert_eq!(clock(at(59_999_999_999)), "00:00:59.999");
+        let far = SystemTime::UNIX_EPOCH + Duration::from_millis(u64::MAX);
+        assert!(moment(far).starts_with("9999-12-"));
     }
 }

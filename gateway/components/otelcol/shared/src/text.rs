@@ -1,9 +1,10 @@
 //! Formats values like the Collector's debug exporter.
 
-use std::fmt::Write;
+use std::{fmt::Write, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use data_encoding::HEXLOWER;
+use jiff::Timestamp;
 use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 use serde_json::json;
 
@@ -71,42 +72,8 @@ pub fn format_id(bytes: &[u8]) -> String {
 
 /// Formats a time like Go: `2023-11-11 04:49:03.50935117 +0000 UTC`.
 pub fn format_time(unix_nanoseconds: u64) -> String {
-    let seconds = unix_nanoseconds / 1_000_000_000;
-    let nanoseconds = unix_nanoseconds % 1_000_000_000;
-    let days = seconds / 86_400;
-    let rest = seconds % 86_400;
-    let (year, month, day) = civil_date(days);
-    let mut text = format!(
-        "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}",
-        rest / 3600,
-        rest / 60 % 60,
-        rest % 60
-    );
-    if nanoseconds > 0 {
-        let fraction = format!("{nanoseconds:09}");
-        let _ = write!(text, ".{}", fraction.trim_end_matches('0'));
-    }
-    text + " +0000 UTC"
-}
-
-/// Converts days since the Unix epoch to a date. Years start in March internally, so that the leap
-/// day comes last.
-fn civil_date(days: u64) -> (u64, u64, u64) {
-    const DAYS_OF_400_YEARS: u64 = 146_097;
-    const DAYS_BEFORE_1970: u64 = 719_468;
-    let days = days + DAYS_BEFORE_1970;
-    let era = days / DAYS_OF_400_YEARS;
-    let day = days % DAYS_OF_400_YEARS;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
-    };
-    (era * 400 + year + next_year, month, day)
+    let time = Timestamp::UNIX_EPOCH + Duration::from_nanos(unix_nanoseconds);
+    time.strftime("%F %T%.f +0000 UTC").to_string()
 }
 
 #[cfg(test)]
