@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use rmp::{Marker, decode};
+
 use crate::translate::{ElementCounter, FormatError};
 
 /// The header of a value.
@@ -40,60 +42,56 @@ impl ValueHeader {
 
 /// Returns the next header and its length, or `None` if it is incomplete.
 pub(crate) fn head(bytes: &[u8]) -> Result<Option<(ValueHeader, usize)>, FormatError> {
-    let Some((first, rest)) = bytes.split_first() else {
+    let Some(first) = bytes.first() else {
         return Ok(None);
     };
-    let number = |length: usize| {
-        let digits = rest.get(..length)?.iter();
-        Some(digits.fold(0_u64, |number, digit| number << 8 | u64::from(*digit)))
-    };
-    let sized = |length: usize| Some((number(length)?, 1 + length));
+    let string = |length: u32| ValueHeader::Bytes(length as usize);
+    let rest = &mut &*bytes;
 
-    let header = match *first {
-        0..0x80 => Some((ValueHeader::Int(i64::from(*first)), 1)),
-        0x80..0x90 => Some((ValueHeader::Map(u64::from(first & 0xf)), 1)),
-        0x90..0xa0 => Some((ValueHeader::List(u64::from(first & 0xf)), 1)),
-        0xa0..0xc0 => Some((ValueHeader::Bytes(usize::from(first & 0x1f)), 1)),
-        0xc0 => Some((ValueHeader::Nil, 1)),
-        0xc1 => return Err(FormatError::new("invalid MessagePack marker 0xc1")),
-        0xc2 | 0xc3 => Some((ValueHeader::Bool(*first == 0xc3), 1)),
-        0xc4..=0xc6 => sized(1 << (first - 0xc4))
-            .map(|(length, head)| (ValueHeader::Bytes(length as usize), head)),
-        0xc7..=0xc9 => sized(1 << (first - 0xc7)).and_then(|(length, head)| {
-            let kind = rest.get(head - 1)?;
-            Some((ValueHeader::Extension(*kind, length as usize), head + 1))
-        }),
-        0xca => sized(4).map(|(bits, head)| {
-            (
-                ValueHeader::Double(f32::from_bits(bits as u32).into()),
-                head,
-            )
-        }),
-        0xcb => sized(8).map(|(bits, head)| (ValueHeader::Double(f64::from_bits(bits)), head)),
-        0xcc..=0xcf => {
-            sized(1 << (first - 0xcc)).map(|(number, head)| (ValueHeader::Uint(number), head))
+    // The marker selects the decoder, which can therefore only fail on missing bytes.
+    let header = match Marker::from_u8(*first) {
+        Marker::Reserved => return Err(FormatError::new("invalid MessagePack marker 0xc1")),
+        Marker::Null => decode::read_nil(rest).ok().map(|()| ValueHeader::Nil),
+        Marker::False | Marker::True => decode::read_bool(rest).ok().map(ValueHeader::Bool),
+        Marker::FixPos(_)
+        | Marker::FixNeg(_)
+        | Marker::I8
+        | Marker::I16
+        | Marker::I32
+        | Marker::I64 => decode::read_int(rest).ok().map(ValueHeader::Int),
+        Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
+            decode::read_int(rest).ok().map(ValueHeader::Uint)
         }
-        0xd0..=0xd3 => {
-            let length = 1 << (first - 0xd0);
-            sized(length).map(|(number, head)| {
-                let spare = 64 - 8 * length as u32;
-                (ValueHeader::Int((number << spare) as i64 >> spare), head)
-            })
+        Marker::F32 => decode::read_f32(rest)
+            .ok()
+            .map(f64::from)
+            .map(ValueHeader::Double),
+        Marker::F64 => decode::read_f64(rest).ok().map(ValueHeader::Double),
+        Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
+            decode::read_str_len(rest).ok().map(string)
         }
-        0xd4..=0xd8 => rest
-            .first()
-            .map(|kind| (ValueHeader::Extension(*kind, 1 << (first - 0xd4)), 2)),
-        0xd9..=0xdb => sized(1 << (first - 0xd9))
-            .map(|(length, head)| (ValueHeader::Bytes(length as usize), head)),
-        0xdc | 0xdd => {
-            sized(2 << (first - 0xdc)).map(|(length, head)| (ValueHeader::List(length), head))
+        Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => decode::read_bin_len(rest).ok().map(string),
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+            let length = decode::read_array_len(rest).ok();
+            length.map(|length| ValueHeader::List(length.into()))
         }
-        0xde | 0xdf => {
-            sized(2 << (first - 0xde)).map(|(length, head)| (ValueHeader::Map(length), head))
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+            let length = decode::read_map_len(rest).ok();
+            length.map(|length| ValueHeader::Map(length.into()))
         }
-        0xe0.. => Some((ValueHeader::Int(i64::from(first.cast_signed())), 1)),
+        Marker::FixExt1
+        | Marker::FixExt2
+        | Marker::FixExt4
+        | Marker::FixExt8
+        | Marker::FixExt16
+        | Marker::Ext8
+        | Marker::Ext16
+        | Marker::Ext32 => {
+            let meta = decode::read_ext_meta(rest).ok();
+            meta.map(|meta| ValueHeader::Extension(meta.typeid.cast_unsigned(), meta.size as usize))
+        }
     };
-    Ok(header)
+    Ok(header.map(|header| (header, bytes.len() - rest.len())))
 }
 
 /// Reads values in sequence.
@@ -138,4 +136,40 @@ impl<'a> MsgpackReader<'a> {
 
 fn unexpected_end() -> FormatError {
     FormatError::new("unexpected end of MessagePack data")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_complete_headers_and_waits_for_incomplete_ones() {
+        for (bytes, expected) in [
+            (&b"\xc0"[..], ValueHeader::Nil),
+            (b"\xc3", ValueHeader::Bool(true)),
+            (b"\x7f", ValueHeader::Int(127)),
+            (b"\xe0", ValueHeader::Int(-32)),
+            (b"\xd1\xff\x00", ValueHeader::Int(-256)),
+            (b"\xd3\x80\0\0\0\0\0\0\0", ValueHeader::Int(i64::MIN)),
+            (b"\xcc\x01", ValueHeader::Uint(1)),
+            (b"\xcf\x80\0\0\0\0\0\0\0", ValueHeader::Uint(1 << 63)),
+            (b"\xca\x3f\xc0\0\0", ValueHeader::Double(1.5)),
+            (b"\xcb\x3f\xf8\0\0\0\0\0\0", ValueHeader::Double(1.5)),
+            (b"\xa3", ValueHeader::Bytes(3)),
+            (b"\xda\x01\0", ValueHeader::Bytes(256)),
+            (b"\xc6\0\x01\0\0", ValueHeader::Bytes(65_536)),
+            (b"\xd7\0", ValueHeader::Extension(0, 8)),
+            (b"\xc7\x0c\xff", ValueHeader::Extension(255, 12)),
+            (b"\x92", ValueHeader::List(2)),
+            (b"\xdd\x80\0\0\0", ValueHeader::List(1 << 31)),
+            (b"\xde\x01\0", ValueHeader::Map(256)),
+        ] {
+            let followed = [bytes, b"next"].concat();
+            assert_eq!(head(&followed).unwrap(), Some((expected, bytes.len())));
+            for length in 0..bytes.len() {
+                assert_eq!(head(&bytes[..length]).unwrap(), None, "{expected:?}");
+            }
+        }
+        assert!(head(b"\xc1").is_err());
+    }
 }
