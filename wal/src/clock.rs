@@ -7,7 +7,7 @@
 mod history;
 mod reading;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 
 use self::history::{ClockHistory, SAVE_INTERVAL_MS};
 pub use self::reading::ClockReading;
+use crate::atomic_file::replace_file;
+use crate::store::disk::sync_directory;
 
 const FILE_NAME: &str = "clock";
 
@@ -141,12 +143,8 @@ impl AgeClock {
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let path = self.directory.join(FILE_NAME);
-        let temporary_path = path.with_extension("new");
-        let mut file = File::create(&temporary_path)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(temporary_path, path)?;
-        File::open(&self.directory)?.sync_all()
+        replace_file(&path, 0o666, |file| file.write_all(bytes))?;
+        sync_directory(&self.directory)
     }
 }
 

@@ -19,6 +19,7 @@
 //!
 //! The crate is independent of telemetry formats.
 
+mod atomic_file;
 mod clock;
 mod error;
 mod format;
@@ -34,6 +35,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use atomic_file::replace_file;
 pub use clock::ClockReading;
 pub use error::{CommitError, Error, OpenError};
 pub use format::record::Record;

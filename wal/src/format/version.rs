@@ -1,10 +1,11 @@
 //! The file with the format version. It lets an older version refuse a newer WAL with a clear
 //! error, instead of RocksDB's complaint about unknown column families.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
+use crate::atomic_file::replace_file;
 use crate::error::OpenError;
 use crate::format::metadata::FORMAT;
 
@@ -38,11 +39,9 @@ pub(crate) fn write(path: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let temporary_path = path.join("format.new");
-    let mut file = File::create(&temporary_path)?;
-    writeln!(file, "{PREFIX}{FORMAT}")?;
-    file.sync_all()?;
-    fs::rename(temporary_path, path.join(FILE))
+    replace_file(&path.join(FILE), 0o666, |file| {
+        writeln!(file, "{PREFIX}{FORMAT}")
+    })
 }
 
 #[cfg(test)]

@@ -11,9 +11,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::atomic_file::replace_file;
 use crate::format::metadata::{MetadataKey, encode_counter};
 use crate::index::counters::PersistentCounters;
-use crate::store::metadata_backup::{decode, encode, replace_file, write_checksummed};
+use crate::store::metadata_backup::{BACKUP_MODE, decode, encode, write_checksummed};
 
 /// The obsolete entries that are tolerated in addition to one for each counter.
 const OBSOLETE_ENTRIES: usize = 1024;
@@ -71,7 +72,7 @@ impl CounterBackup {
         };
 
         match section.previous {
-            None => replace_file(&path(wal_path), write)?,
+            None => replace_file(&path(wal_path), BACKUP_MODE, write)?,
             Some(previous) => {
                 let mut file = File::options().append(true).open(path(wal_path))?;
                 if file.metadata()?.len() != previous.bytes {

@@ -9,12 +9,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::atomic_file::replace_file;
 use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
 use crate::index::WalIndex;
@@ -55,27 +55,14 @@ pub(crate) fn encode(metadata: impl IntoIterator<Item = (MetadataKey, Vec<u8>)>)
     chunks
 }
 
+/// Backups are private, because the names of queues and counters contain the names of tenants.
+pub(super) const BACKUP_MODE: u32 = 0o600;
+
 /// Writes the result of [`encode`] atomically.
 pub(crate) fn write(wal_path: &Path, chunks: &[Vec<u8>]) -> io::Result<()> {
-    replace_file(&path(wal_path), |file| write_checksummed(file, chunks))
-}
-
-/// Replaces a file atomically.
-pub(super) fn replace_file(
-    path: &Path,
-    write: impl FnOnce(&mut File) -> io::Result<()>,
-) -> io::Result<()> {
-    let temporary_path = path.with_extension("new");
-    // The names of queues and counters contain the names of tenants.
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary_path)?;
-    write(&mut file)?;
-    file.sync_all()?;
-    fs::rename(temporary_path, path)
+    replace_file(&path(wal_path), BACKUP_MODE, |file| {
+        write_checksummed(file, chunks)
+    })
 }
 
 pub(super) fn write_checksummed(file: &mut File, chunks: &[Vec<u8>]) -> io::Result<()> {

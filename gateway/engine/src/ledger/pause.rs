@@ -189,11 +189,8 @@ fn write_paused(file: &Path, paused: &PausedQueues) -> io::Result<()> {
     let text = |since: &SystemTime| humantime::format_rfc3339_seconds(*since).to_string();
     let written = paused.0.iter().map(|(name, since)| (name, text(since)));
     let written = written.collect::<BTreeMap<_, _>>();
-    let new = file.with_extension("json.new");
-    let mut out = File::create(&new)?;
-    out.write_all(&serde_json::to_vec_pretty(&written)?)?;
-    out.sync_all()?;
-    fs::rename(&new, file)?;
+    let content = serde_json::to_vec_pretty(&written)?;
+    wal::replace_file(file, 0o666, |new| new.write_all(&content))?;
     file.parent()
         .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write},
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::FileExt,
     path::Path,
 };
 
@@ -35,18 +35,13 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> T {
 /// If the file cannot be written.
 pub fn replace(
     path: &Path,
-    write: impl FnOnce(&mut BufWriter<File>) -> serde_json::Result<()>,
+    write: impl FnOnce(&mut BufWriter<&mut File>) -> serde_json::Result<()>,
 ) -> io::Result<()> {
-    let temporary = path.with_extension("json.tmp");
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-
-    let mut file = BufWriter::new(options.open(&temporary)?);
-    write(&mut file)?;
-    file.flush()?;
-    file.get_ref().sync_data()?;
-
-    fs::rename(temporary, path)?;
+    wal::replace_file(path, 0o600, |file| {
+        let mut file = BufWriter::new(file);
+        write(&mut file)?;
+        file.flush()
+    })?;
     File::open(path.with_file_name("."))?.sync_all()
 }
 

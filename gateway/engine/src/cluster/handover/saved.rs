@@ -1,11 +1,14 @@
 //! The part of the ownership history that survives a restart of the whole cluster.
 
-use std::{io, path::Path};
+use std::{
+    io::{self, Write},
+    path::Path,
+};
 
 use serde::{Deserialize, Serialize};
-use tokio::{fs, io::AsyncWriteExt};
+use tokio::fs;
 
-use crate::cluster::roster::SavedRoster;
+use crate::{cluster::roster::SavedRoster, task::run_blocking};
 
 const EPOCH_FILE: &str = "cluster-epoch.json";
 
@@ -46,11 +49,8 @@ impl SavedEpoch {
     }
 
     async fn write(&self, path: &Path) -> io::Result<()> {
-        let temporary = path.with_extension("tmp");
-        let mut file = fs::File::create(&temporary).await?;
-        file.write_all(&serde_json::to_vec(self)?).await?;
-        file.flush().await?;
-        file.sync_all().await?;
-        fs::rename(&temporary, path).await
+        let (path, content) = (path.to_owned(), serde_json::to_vec(self)?);
+        run_blocking(move || wal::replace_file(&path, 0o666, |file| file.write_all(&content)))
+            .await?
     }
 }
