@@ -30,7 +30,8 @@ pub(super) async fn read_secret(
     Ok(content.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
-/// Keeps a token for half of its lifetime, so that it does not expire during a refresh.
+/// Keeps a token for half of its lifetime, so that it does not expire during a refresh. Unlike
+/// `CredentialCache`, it drops the token after a failure.
 #[derive(Debug)]
 pub(super) struct TokenCache<T>(Mutex<Option<(T, Instant)>>);
 

@@ -156,7 +156,8 @@ enum ClientAuthMethod {
     Assertion,
 }
 
-/// A cached `Authorization` header value.
+/// A cached `Authorization` header value. Unlike `CredentialCache`, it is dropped when a server
+/// rejects it, and its age decides whether the request is retried.
 struct CachedToken {
     authorization: Secret,
     since: Instant,
