@@ -1,7 +1,6 @@
 //! Joins the cluster, follows its membership, and publishes key ownership to components.
 
 mod quorum;
-mod release;
 mod startup;
 #[cfg(test)]
 mod tests;

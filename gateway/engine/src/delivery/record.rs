@@ -230,16 +230,6 @@ pub(super) fn set_headers(record: &mut wal::Record, headers: &RequestMetadata) {
     record.attributes = attributes.encode_to_vec().into();
 }
 
-/// Removes a header from a record of this version.
-pub(super) fn remove_header(record: &mut wal::Record, name: &str) {
-    if let Ok(mut attributes) = attributes(record)
-        && attributes.metadata.iter().any(|header| header.name == name)
-    {
-        attributes.metadata.retain(|header| header.name != name);
-        record.attributes = attributes.encode_to_vec().into();
-    }
-}
-
 /// Replaces the body of a record with one that is not empty.
 pub(super) fn set_body(record: &mut wal::Record, frame: &OtlpFrame) {
     let fields = RecordAttributes::new(frame, &RequestMetadata::default(), None);

@@ -7,10 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Uri};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{
-    batch::RequestMetadata,
-    telemetry::redact::{stable_url, without_credentials},
-};
+use crate::{batch::RequestMetadata, telemetry::redact::without_credentials};
 
 /// The request headers that belong to an address, by the name under which they are compared.
 /// `Authorization` contributes only the user name of basic authentication.
@@ -60,8 +57,8 @@ pub trait RecordRules: fmt::Debug + Send + Sync {
 pub struct BackendAddress {
     /// The servers. There are none for a local backend, such as a file.
     pub urls: Vec<Uri>,
-    /// The accounts, topics, tables, indexes or key prefixes that version 0.2 compares too. Another
-    /// entry would end handoffs to and from it, so use [`BackendAddress::set`] for a new setting.
+    /// The accounts, topics, tables, indexes or key prefixes. Peers compare one hash of the list, so
+    /// another entry would end handoffs during an upgrade. Use [`BackendAddress::set`] for a new setting.
     names: Vec<String>,
     settings: BTreeMap<(AddressScope, &'static str), SettingValue>,
     /// The rules of a destination that can have any.
@@ -167,9 +164,9 @@ impl BackendAddress {
         header_setting(name).is_some_and(|setting| self.settings.contains_key(&setting))
     }
 
-    /// Whether it names a tenant or a user.
-    pub(crate) fn has_account(&self) -> bool {
-        self.settings.keys().any(|(scope, _)| scope.is_account())
+    /// Whether it has neither a server nor a name.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.urls.is_empty() && self.names.is_empty()
     }
 
     /// The form in which peers receive the address. `host` is the node's advertised IP address.
@@ -195,13 +192,6 @@ impl BackendAddress {
             }
         }
         digest
-    }
-
-    /// The hash that version 0.2 computes and compares.
-    pub(crate) fn legacy_fingerprint(&self, host: Option<IpAddr>) -> u64 {
-        let urls = self.urls.iter();
-        let urls = urls.map(|url| stable_url(&qualify_url(url, host)));
-        hash_parts(urls.chain(self.names.iter().cloned()))
     }
 }
 
@@ -269,20 +259,14 @@ impl AddressDigest {
                 return Some(AddressDifference { scope, setting });
             }
         }
-        (self.rules != other.rules).then(AddressDifference::of_rules)
+        (self.rules != other.rules).then(|| AddressDifference {
+            scope: AddressScope::Rules,
+            setting: RULES.to_owned(),
+        })
     }
 
     pub(crate) fn has_same_urls(&self, other: &Self) -> bool {
         self.storage.get(URLS) == other.storage.get(URLS)
-    }
-}
-
-impl AddressDifference {
-    pub(crate) fn of_rules() -> Self {
-        Self {
-            scope: AddressScope::Rules,
-            setting: RULES.to_owned(),
-        }
     }
 }
 
@@ -439,15 +423,17 @@ mod tests {
         }
     }
 
+    /// Nodes of different versions compare these names and hashes.
     #[test]
-    fn legacy_fingerprint_covers_only_urls_and_names() {
+    fn digest_of_urls_and_names_is_stable() {
         let url = Uri::from_static("http://a/push");
-        let mut address = BackendAddress::new([url], vec!["me".to_owned()]);
-        address.set_header("x-scope-orgid", b"team");
-        let of_url = xxh3_64_with_seed(b"http://a/push", 0);
-        assert_eq!(
-            address.legacy_fingerprint(None),
-            xxh3_64_with_seed(b"me", of_url)
-        );
+        let address = BackendAddress::new([url], vec!["me".to_owned(), "team".to_owned()]);
+        let names = xxh3_64_with_seed(b"team", xxh3_64(b"me"));
+        let expected = [
+            ("the URL", xxh3_64(b"http://a/push")),
+            ("the name of a topic, table, index or path", names),
+        ];
+        let expected = expected.map(|(name, hash)| (name.to_owned(), hash));
+        assert_eq!(address.digest(None).storage, BTreeMap::from(expected));
     }
 }

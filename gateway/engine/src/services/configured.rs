@@ -36,12 +36,6 @@ impl ConfiguredComponents {
         self.0.lock().graphs.values().any(|ids| ids.contains(id))
     }
 
-    /// Whether the ID of any node matches.
-    pub(crate) fn any(&self, matches: impl Fn(&str) -> bool) -> bool {
-        let state = self.0.lock();
-        state.graphs.values().flatten().any(|id| matches(id))
-    }
-
     /// Whether a module, a `foreach` or a graph with this ID contains any node.
     pub fn has_children(&self, parent: &str) -> bool {
         let prefix = format!("{parent}/");

@@ -76,7 +76,8 @@ pub(crate) trait RecordStore: Send + Sync + 'static {
     }
 }
 
-/// The address of a list of equivalent servers. Version 0.2 compares only the first.
+/// The address of a list of equivalent servers. Peers compare its digest in a handoff, so the first
+/// server must stay the URL, and the others a setting.
 pub(crate) fn address_of_servers(urls: &[http::Uri]) -> BackendAddress {
     let mut others: Vec<_> = urls.iter().skip(1).map(ToString::to_string).collect();
     others.sort();

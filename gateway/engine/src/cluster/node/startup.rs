@@ -86,7 +86,8 @@ impl ClusterNode {
             join: seeds,
             peer: Some(options.peer_advertise),
             certificate: Some(identity.fingerprint().0),
-            // Older members display this value, so they show the commit too.
+            // A 0.3.0 node makes handoff offers, and lists the applied rules, only if this starts
+            // with `MAJOR.MINOR`.
             version: build_info::full_version(),
         };
         let cluster = Cluster::join_in_zone(joined, options.zone, &transport).await;

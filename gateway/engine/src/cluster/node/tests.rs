@@ -8,7 +8,7 @@ use super::*;
 use crate::{
     cluster::{DiskProbe, JoinListing, NodeEnvironment, rpc::PeerClient},
     net::pinned::NodeIdentity,
-    telemetry::MetricsRegistry,
+    telemetry::{MetricsRegistry, build_info},
 };
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -85,4 +85,12 @@ async fn shutdown_is_not_a_task_failure() {
 
     let (failure, ()) = tokio::join!(timeout(WAIT, node.task_failure()), node.stop());
     assert_eq!(failure.ok(), None);
+}
+
+#[test]
+fn gossiped_version_starts_with_major_and_minor() {
+    let version = build_info::full_version();
+    let numbers = version.split('.').take(2).map(|part| part.parse().unwrap());
+    let numbers: Vec<u64> = numbers.collect();
+    assert!(numbers >= vec![0, 3], "{version}");
 }

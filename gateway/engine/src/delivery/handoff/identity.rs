@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::{
     HandoffPurpose, InboxError,
-    wire::{EndpointReference, HandoffChunk},
+    wire::{EndpointReference, HandoffChunk, NO_ADDRESS},
 };
 use crate::{
-    batch::{component_of, exporter_type},
+    batch::component_of,
     services::{AddressDigest, AddressScope, BackendAddress, RecordRules, Services},
 };
 
@@ -19,7 +19,7 @@ use crate::{
 pub(super) struct SourceDestination {
     name: String,
     endpoint: Option<EndpointReference>,
-    legacy_fingerprint: Option<u64>,
+    required_backend: Option<u64>,
     address: Option<AddressDigest>,
     requires_same_address: bool,
 }
@@ -30,8 +30,7 @@ pub(super) struct LeavingDestination {
     /// The destination that sends its queues, which differs after an endpoint was edited.
     pub(super) sender: String,
     pub(super) rules: Option<Arc<dyn RecordRules>>,
-    for_current_release: SourceDestination,
-    for_earlier_release: SourceDestination,
+    description: SourceDestination,
 }
 
 /// The destination of the receiving node that corresponds to a [`SourceDestination`].
@@ -53,57 +52,34 @@ impl LeavingDestination {
         name: &str,
     ) -> Self {
         let may_restart = purpose != HandoffPurpose::Decommission;
-        let mut endpoint = EndpointReference::for_destination(wal, name);
+        let endpoint = EndpointReference::for_destination(wal, name);
         let sender = endpoint.and_then(|endpoint| endpoint.name_in(wal, name));
         let sender = sender.unwrap_or_else(|| name.to_owned());
-        if let Some(endpoint) = &mut endpoint {
-            // Versions that compare no address accept any URL for an only endpoint.
-            endpoint.is_only &= !may_restart;
-        }
 
         let host = node.and_then(|node| node.cluster().advertised_ip());
         let address = node.and_then(|node| node.queues().address_of(&sender));
-        let fingerprint = address.clone().unwrap_or_default().legacy_fingerprint(host);
-        let for_current_release = SourceDestination {
+        let description = SourceDestination {
             name: name.to_owned(),
             endpoint,
-            legacy_fingerprint: (may_restart && address.is_none()).then_some(fingerprint),
+            required_backend: (may_restart && address.is_none()).then_some(NO_ADDRESS),
             address: address.as_ref().map(|address| address.digest(host)),
             requires_same_address: may_restart,
         };
-
-        // An earlier release can compare the tenant and user only together with the URL, and only for
-        // remote write, Loki and Pyroscope.
-        let covers_account = address.as_ref().is_some_and(BackendAddress::has_account)
-            && exporter_type(name) != Some("otelcol.exporter.");
         Self {
             sender,
             rules: address.and_then(|address| address.rules),
-            for_earlier_release: SourceDestination {
-                legacy_fingerprint: (may_restart || covers_account).then_some(fingerprint),
-                ..for_current_release.clone()
-            },
-            for_current_release,
+            description,
         }
     }
 
     /// A chunk without records for one of its queues.
-    pub(super) fn header(
-        &self,
-        queue: &str,
-        origin: u64,
-        is_earlier_release: bool,
-    ) -> HandoffChunk {
-        let source = if is_earlier_release {
-            &self.for_earlier_release
-        } else {
-            &self.for_current_release
-        };
+    pub(super) fn header(&self, queue: &str, origin: u64) -> HandoffChunk {
+        let source = &self.description;
         HandoffChunk {
             queue: queue.to_owned(),
             origin,
             endpoint: source.endpoint,
-            backend: source.legacy_fingerprint,
+            required_backend: source.required_backend,
             address: source.address.clone(),
             requires_same_address: source.requires_same_address,
             ..HandoffChunk::default()
@@ -116,7 +92,7 @@ impl SourceDestination {
         Self {
             name: name.to_owned(),
             endpoint: chunk.endpoint,
-            legacy_fingerprint: chunk.backend,
+            required_backend: chunk.required_backend,
             address: chunk.address.clone(),
             requires_same_address: chunk.requires_same_address,
         }
@@ -172,7 +148,7 @@ impl SourceDestination {
         own: &BackendAddress,
     ) -> Result<LocalDestination, InboxError> {
         let host = services.cluster().advertised_ip();
-        let has_same_address = match (&self.address, self.legacy_fingerprint) {
+        let has_same_address = match (&self.address, self.required_backend) {
             (Some(address), _) => match address.difference(&own.digest(host)) {
                 None => true,
                 Some(difference) if difference.scope.is_account() || self.requires_same_address => {
@@ -180,7 +156,7 @@ impl SourceDestination {
                 }
                 Some(difference) => difference.scope == AddressScope::Rules,
             },
-            (None, Some(fingerprint)) if fingerprint == own.legacy_fingerprint(host) => true,
+            (None, Some(NO_ADDRESS)) if own.is_empty() => true,
             (None, Some(_)) => return Err(self.unknown()),
             (None, None) => false,
         };

@@ -195,7 +195,7 @@ impl HandoffInbox {
         };
 
         let route = self.route(state, chunk)?;
-        let inherited = inherit_records(&route, chunk, records)?;
+        let inherited = inherit_records(&route, chunk, records);
         let queue = self.open_queue(route, records, &inherited).await?;
         let was_empty = queue.pending_records() == 0;
         let append = |record| wal::Append {
@@ -317,28 +317,23 @@ fn inherit_records(
     route: &InboxRoute<'_>,
     chunk: &HandoffChunk,
     records: &[HandoffRecord],
-) -> Result<Vec<wal::Record>, InboxError> {
+) -> Vec<wal::Record> {
     let mut records: Vec<_> = records.iter().map(HandoffRecord::to_record).collect();
     let local = match route {
         InboxRoute::DeadLetters(_, local) => local,
         InboxRoute::Inherited(_, lookup) => &lookup.local,
-        InboxRoute::Backlog(_) => return Ok(records),
+        InboxRoute::Backlog(_) => return records,
     };
     let Some(own) = &local.rules else {
-        return Ok(records);
+        return records;
     };
 
-    let is_restart_of_earlier_release = chunk.address.is_none() && chunk.backend.is_some();
     let source = chunk.address.as_ref();
     let source = source.map_or(&[][..], |address| &address.rules);
     for record in &mut records {
-        if is_restart_of_earlier_release && rules::has_passed_others(record, own) {
-            let difference = AddressDifference::of_rules();
-            return Err(InboxError::Differs(local.name.to_string(), difference));
-        }
         rules::exempt_from(record, own, source);
     }
-    Ok(records)
+    records
 }
 
 /// The bytes until a queue reaches a limit, if further records resemble the queued ones.

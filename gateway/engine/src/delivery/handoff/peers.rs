@@ -15,10 +15,6 @@ use crate::{
     services::Services,
 };
 
-/// The first release that responds to offers, keeps its rules from inherited samples, and reports its
-/// log backlogs.
-const FIRST_CURRENT_RELEASE: (u64, u64) = (0, 3);
-
 /// Hands off the WAL of a node that has left the ring and stopped its components.
 #[boxed]
 pub async fn hand_off_to_peers(
@@ -40,10 +36,6 @@ pub async fn hand_off_to_peers(
 impl HandoffTarget for ClusterNode {
     fn nodes(&self) -> Vec<String> {
         self.active_peers()
-    }
-
-    fn is_earlier_release(&self, node: &str) -> bool {
-        self.runs_release_before(node, FIRST_CURRENT_RELEASE)
     }
 
     fn send<'a>(

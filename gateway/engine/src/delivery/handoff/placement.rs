@@ -35,8 +35,6 @@ enum MemberFit {
     SameAddress,
     SameAccount,
     NoResponse,
-    /// It cannot compare every tenant and user.
-    EarlierRelease,
 }
 
 /// What one handoff knows about the members.
@@ -81,7 +79,7 @@ impl QueuePlacement {
         };
         let offer = offer.into_bytes();
         let mut asked = nodes.to_vec();
-        asked.retain(|node| !self.silent.contains(node) && !target.is_earlier_release(node));
+        asked.retain(|node| !self.silent.contains(node));
         let requests = asked
             .iter()
             .map(|node| timeout(OFFER_TIMEOUT, target.send(node, offer.clone())));
@@ -106,13 +104,12 @@ impl QueuePlacement {
     }
 
     /// Sorts the members by preference.
-    pub(super) fn sort(&self, target: &dyn HandoffTarget, nodes: &mut [String], group: QueueGroup) {
+    pub(super) fn sort(&self, nodes: &mut [String], group: QueueGroup) {
         let describe = |node: &str| match self.responses.get(node) {
             Some(Ok(response)) if response.has_same_address => {
                 (MemberFit::SameAddress, response.spare_bytes)
             }
             Some(Ok(response)) => (MemberFit::SameAccount, response.spare_bytes),
-            _ if target.is_earlier_release(node) => (MemberFit::EarlierRelease, 0),
             _ => (MemberFit::NoResponse, 0),
         };
         let best = nodes.iter().map(|node| describe(node));

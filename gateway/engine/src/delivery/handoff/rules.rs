@@ -84,15 +84,3 @@ pub(super) fn exempt_from(record: &mut wal::Record, own: &[String], source: &[St
         .filter(|hash| !has_list || !source.contains(hash));
     add_to_list(record, exempt);
 }
-
-/// Keeps all rules from running on a record. A member of an earlier release would apply its own to a
-/// record with a list.
-pub(super) fn exempt_from_all(record: &mut wal::Record) {
-    record::remove_header(record, APPLIED_RULES);
-}
-
-/// Whether a record has passed other rules than these. A source of an earlier release describes its
-/// rules in no other way.
-pub(super) fn has_passed_others(record: &wal::Record, own: &[String]) -> bool {
-    applied_rules(record).is_some_and(|applied| applied != own)
-}

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    eligibility::{EligibleMembers, eligible_members},
+    eligibility::is_eligible,
     identity::LeavingDestination,
     placement::{QueueGroup, QueuePlacement},
     rules::{self, RELABELLED},
@@ -66,11 +66,6 @@ const HANDED_OFF: &str = "handed_off";
 pub trait HandoffTarget: Sync {
     /// The names of the nodes.
     fn nodes(&self) -> Vec<String>;
-
-    /// Whether a node runs a release before 0.3.
-    fn is_earlier_release(&self, _node: &str) -> bool {
-        false
-    }
 
     /// Passes a chunk to a node's [`HandoffInbox`](super::HandoffInbox).
     fn send<'a>(
@@ -140,7 +135,6 @@ fn describe_failures(node_by_message: &BTreeMap<String, String>) -> String {
 struct PendingQueue {
     destination: String,
     stats: wal::QueueStats,
-    members: EligibleMembers,
 }
 
 impl PendingQueue {
@@ -204,10 +198,7 @@ impl<'a> HandoffSource<'a> {
             Ok(Ok(())) | Err(_) => "the handoff timed out".to_owned(),
         };
         let mut errors = std::mem::take(&mut self.summary.errors);
-        for PendingQueue {
-            destination, stats, ..
-        } in self.pending()
-        {
+        for PendingQueue { destination, stats } in self.pending() {
             self.summary.remaining_items += stats.items;
             let error = errors.remove(&destination).unwrap_or_else(|| cause.clone());
             self.summary.errors.entry(destination).or_insert(error);
@@ -218,20 +209,13 @@ impl<'a> HandoffSource<'a> {
     /// The queues with data, sorted by destination. Metrics are first, because other nodes wait for
     /// those that remain. Journals refer to positions in this WAL, so they stay behind.
     fn pending(&self) -> Vec<PendingQueue> {
-        let has_current_member = !self.nodes(EligibleMembers::Current).is_empty();
         let queues = self.wal.iter_queues().filter(|stats| stats.records > 0);
         let queues = queues.filter_map(|stats| {
             let owner = || QueueKey::parse(&stats.name).map(|(owner, _)| owner);
             let destination = dead_letters_of(&stats.name).or_else(owner)?.to_owned();
-            let members = match self.node {
-                Some(node) => eligible_members(node, self.purpose, &stats.name)?,
-                None => EligibleMembers::All,
-            };
-            (members == EligibleMembers::All || has_current_member).then_some(PendingQueue {
-                destination,
-                stats,
-                members,
-            })
+            self.node
+                .is_none_or(|node| is_eligible(node, self.purpose, &stats.name))
+                .then_some(PendingQueue { destination, stats })
         });
         let mut queues: Vec<_> = queues.collect();
         queues.sort_by_cached_key(|queue| {
@@ -245,14 +229,6 @@ impl<'a> HandoffSource<'a> {
             )
         });
         queues
-    }
-
-    fn nodes(&self, members: EligibleMembers) -> Vec<String> {
-        let mut nodes = self.target.nodes();
-        nodes.retain(|node| {
-            members == EligibleMembers::All || !self.target.is_earlier_release(node)
-        });
-        nodes
     }
 
     fn destination(&mut self, name: &str) -> Arc<LeavingDestination> {
@@ -272,10 +248,7 @@ impl<'a> HandoffSource<'a> {
     fn group(&mut self, queues: &[PendingQueue], identity: u64) -> Vec<QueueGroup> {
         let mut bytes = HashMap::<u64, u64>::new();
         let mut ids = Vec::new();
-        for PendingQueue {
-            destination, stats, ..
-        } in queues
-        {
+        for PendingQueue { destination, stats } in queues {
             let sender = &self.destination(destination).sender;
             let first_name = QueueKey::parse(&stats.name)
                 .map(|(_, key)| key.queue_name(sender, QueueLocation::First));
@@ -365,14 +338,14 @@ impl<'a> HandoffSource<'a> {
         let destination = self.destination(&pending.destination);
         let origin = xxh3_64_with_seed(name.as_bytes(), identity);
 
-        let mut nodes = self.nodes(pending.members);
+        let mut nodes = self.target.nodes();
         nodes.retain(|node| !self.unreachable.contains(node));
         let subject = (pending.destination.clone(), pending.has_dead_letters());
-        let offer = destination.header(name, origin, false);
+        let offer = destination.header(name, origin);
         self.placement
             .offer(self.target, &nodes, subject, offer)
             .await;
-        self.placement.sort(self.target, &mut nodes, group);
+        self.placement.sort(&mut nodes, group);
 
         let mut failures = BTreeMap::new();
         for node in nodes {
@@ -404,8 +377,7 @@ impl<'a> HandoffSource<'a> {
         destination: &LeavingDestination,
         origin: u64,
     ) -> Result<(), TransferError> {
-        let is_earlier_release = self.target.is_earlier_release(node);
-        let header = destination.header(queue.name(), origin, is_earlier_release);
+        let header = destination.header(queue.name(), origin);
         let mut reader = queue.reader()?;
         let mut start = None;
         while !self.is_past_cutoff() {
@@ -414,7 +386,7 @@ impl<'a> HandoffSource<'a> {
                 return Ok(());
             };
             let start = *start.get_or_insert(unix_milliseconds(first.record.accepted_at));
-            let records = prepare(&entries, queue, destination, is_earlier_release).await?;
+            let records = prepare(&entries, queue, destination).await?;
 
             let encoded = entries.iter().zip(&records).filter_map(|(entry, record)| {
                 Some(self.encode(queue, entry, record.as_ref()?, &header, start))
@@ -518,7 +490,6 @@ async fn prepare(
     entries: &[wal::Entry],
     queue: &wal::Queue,
     destination: &LeavingDestination,
-    is_for_earlier_release: bool,
 ) -> Result<Vec<Option<wal::Record>>, wal::Error> {
     let mut records: Vec<_> = entries
         .iter()
@@ -538,12 +509,6 @@ async fn prepare(
         records = offload(bytes, relabel)
             .await
             .map_err(|_| wal::Error::Closed)?;
-    }
-    if is_for_earlier_release {
-        records
-            .iter_mut()
-            .flatten()
-            .for_each(rules::exempt_from_all);
     }
     Ok(records)
 }

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::{
     HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, OfferResponse,
-    source::CHUNK_RECORDS, wire::HandoffChunk,
+    eligibility::is_eligible, source::CHUNK_RECORDS, wire::HandoffChunk,
 };
 use crate::{
     batch::{MemoryBudget, QueueKey, Refusal},
@@ -130,8 +130,6 @@ struct FaultyTarget {
     fault: fn(usize, usize) -> Fault,
     requests: AtomicUsize,
     hanging: Notify,
-    /// The indexes of the nodes that count as an earlier release.
-    earlier: Vec<usize>,
     /// The chunks with records that were sent.
     chunks: Mutex<Vec<HandoffChunk>>,
 }
@@ -146,7 +144,6 @@ fn faulty_target(nodes: &[&TestNode], fault: fn(usize, usize) -> Fault) -> Fault
         fault,
         requests: AtomicUsize::new(0),
         hanging: Notify::new(),
-        earlier: Vec::new(),
         chunks: Mutex::default(),
     }
 }
@@ -156,10 +153,6 @@ impl HandoffTarget for FaultyTarget {
         (0..self.inboxes.len())
             .map(|index| index.to_string())
             .collect()
-    }
-
-    fn is_earlier_release(&self, node: &str) -> bool {
-        self.earlier.contains(&node.parse().unwrap())
     }
 
     fn send<'a>(
@@ -458,10 +451,7 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     const LOGS: &str = "loki.write.out/logs/team";
     let directory = tempfile::tempdir().unwrap();
     let [node] = open_nodes(directory.path());
-    let moves = |queue: &str| {
-        super::eligibility::eligible_members(&node.services, HandoffPurpose::Shutdown, queue)
-            .is_some()
-    };
+    let moves = |queue: &str| is_eligible(&node.services, HandoffPurpose::Shutdown, queue);
     assert!(moves(QUEUE) && moves(LOGS));
     for exporter in [
         "m.x/otelcol.exporter.file.out",
@@ -477,31 +467,6 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     node.services.ledger().restore_pauses(directory.path());
     node.services.ledger().pause(EXPORTER).unwrap();
     assert!(!moves(QUEUE));
-}
-
-#[tokio::test]
-async fn host_logs_move_only_to_a_member_of_the_current_release() {
-    const LOGS: &str = "prometheus.remote_write.out/logs/team";
-    let directory = tempfile::tempdir().unwrap();
-    let [source, earlier, current] = open_nodes(directory.path());
-    let ids = [Arc::from("m.x/loki.source.file.pods")];
-    source
-        .services
-        .configured()
-        .replace(&Arc::default(), ids.into());
-    source.fill(QUEUE, 1).await;
-    source.fill(LOGS, 2).await;
-
-    for (nodes, expected) in [(&[&earlier][..], [1, 0]), (&[&earlier, &current], [1, 2])] {
-        let mut target = faulty_target(nodes, |_, _| Fault::None);
-        target.earlier = vec![0];
-        let summary = source.leave(HandoffPurpose::Shutdown, &target).await;
-        assert!(summary.errors.is_empty(), "{summary:?}");
-        assert_eq!(
-            [&earlier, &current].map(|node| node.records(EXPORTER).len()),
-            expected
-        );
-    }
 }
 
 #[tokio::test]
@@ -526,9 +491,7 @@ async fn restart_moves_only_ordered_metrics_and_state() {
         ("loki.process.x/logs/", false),
         ("dead-letters/prometheus.remote_write.out", false),
     ] {
-        let moves = |purpose| {
-            super::eligibility::eligible_members(&node.services, purpose, queue).is_some()
-        };
+        let moves = |purpose| is_eligible(&node.services, purpose, queue);
         assert_eq!(moves(HandoffPurpose::Restart), expected, "{queue}");
         assert!(moves(HandoffPurpose::Decommission), "{queue}");
     }

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    batch::{QueueKey, Tenant, dead_letters_name, parse_dead_letters_name},
-    services::AddressDigest,
-};
+use crate::services::AddressDigest;
 
-/// The name of the peer handler. A version without handoffs refuses requests for it.
+/// The name of the peer handler.
 pub(super) const HANDLER: &str = "queue-handoff";
+
+/// The value of [`HandoffChunk::required_backend`] for a destination that has no address.
+pub(super) const NO_ADDRESS: u64 = 0;
 
 /// Consecutive records of one queue, which the receiver commits atomically.
 #[derive(Clone, PartialEq, Message)]
@@ -27,10 +27,10 @@ pub(super) struct HandoffChunk {
     pub(super) endpoint: Option<EndpointReference>,
     #[prost(message, repeated, tag = "4")]
     pub(super) records: Vec<HandoffRecord>,
-    /// If set, the receiver refuses the chunk unless its backend has the same fingerprint. Since version
-    /// 0.3, `address` takes precedence.
+    /// Set by a source that may restart and has no `address` to send. The receiver then refuses the
+    /// chunk unless its destination has none either, instead of accepting it without a comparison.
     #[prost(fixed64, optional, tag = "5")]
-    pub(super) backend: Option<u64>,
+    pub(super) required_backend: Option<u64>,
     /// If set, the receiver refuses the chunk unless its destination has the same tenant and user.
     #[prost(message, optional, tag = "6")]
     pub(super) address: Option<AddressDigest>,
@@ -40,25 +40,13 @@ pub(super) struct HandoffChunk {
     /// Whether the chunk has no records, and requests an [`OfferResponse`].
     #[prost(bool, tag = "8")]
     pub(super) is_offer: bool,
-    /// Replaces `queue` for a local tenant. A version without local tenants then refuses the chunk,
-    /// instead of sending the tenant's name to backends.
+    /// Replaces `queue`. A 0.3.0 node names the queues of local tenants only here.
     #[prost(string, optional, tag = "15")]
     pub(super) local_queue: Option<String>,
 }
 
 impl HandoffChunk {
-    pub(super) fn into_bytes(mut self) -> Bytes {
-        // All versions know this name. The records show which letters are capped.
-        if let Some((tenant, destination)) = parse_dead_letters_name(&self.queue) {
-            self.queue = dead_letters_name(destination, tenant);
-        }
-        let tenant = match parse_dead_letters_name(&self.queue) {
-            Some((name, _)) => Tenant::new(name).ok(),
-            None => QueueKey::parse(&self.queue).map(|(_, key)| key.tenant),
-        };
-        if tenant.is_some_and(|tenant| tenant.is_local()) {
-            self.local_queue = Some(std::mem::take(&mut self.queue));
-        }
+    pub(super) fn into_bytes(self) -> Bytes {
         self.encode_to_vec().into()
     }
 
@@ -130,16 +118,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_version_cannot_take_the_queue_of_a_local_tenant() {
-        for (queue, visible) in [("x/logs/bob", "x/logs/bob"), ("x/logs/(local)bob", "")] {
-            let chunk = HandoffChunk {
-                queue: queue.to_owned(),
-                ..HandoffChunk::default()
-            };
-            let bytes = chunk.clone().into_bytes();
+    fn queue_of_a_local_tenant_is_read_from_field_15() {
+        let chunk = HandoffChunk::from_bytes(Bytes::from_static(b"\x7a\x11x/logs/(local)bob"));
+        assert_eq!(chunk.unwrap().queue, "x/logs/(local)bob");
+    }
 
-            assert_eq!(HandoffChunk::decode(bytes.clone()).unwrap().queue, visible);
-            assert_eq!(HandoffChunk::from_bytes(bytes), Ok(chunk));
-        }
+    #[test]
+    fn missing_address_is_written_as_a_zero_in_field_5() {
+        let chunk = HandoffChunk {
+            required_backend: Some(NO_ADDRESS),
+            ..HandoffChunk::default()
+        };
+        assert_eq!(chunk.into_bytes(), &b"\x29\0\0\0\0\0\0\0\0"[..]);
     }
 }

@@ -134,8 +134,8 @@ async fn error_lists_each_kind_of_refusal() {
 #[tokio::test]
 async fn decommission_prefers_the_same_address_and_sends_no_data_to_another_tenant() {
     let directory = tempfile::tempdir().unwrap();
-    let [source, earlier, other_tenant, other_url, same] = open_nodes(directory.path());
-    for node in [&source, &earlier, &same] {
+    let [source, other_tenant, other_url, same] = open_nodes(directory.path());
+    for node in [&source, &same] {
         node.set_address(address("http://a", "shop", ""));
     }
     other_tenant.set_address(address("http://a", "bank", ""));
@@ -144,8 +144,7 @@ async fn decommission_prefers_the_same_address_and_sends_no_data_to_another_tena
         source.fill(&format!("{QUEUE}{tenant}"), 1).await;
     }
 
-    let mut target = reliable(&[&earlier, &other_tenant, &other_url, &same]);
-    target.earlier = vec![0];
+    let target = reliable(&[&other_tenant, &other_url, &same]);
     source.leave(HandoffPurpose::Decommission, &target).await;
     assert_eq!(same.records(EXPORTER).len(), 12);
     assert_eq!(target.chunks.lock().len(), 12);
@@ -234,61 +233,27 @@ async fn decommissioned_samples_pass_the_rules_of_the_source_and_not_those_of_th
 }
 
 #[tokio::test]
-async fn earlier_release_gets_its_own_fingerprint_and_no_list_of_rules() {
-    for (purpose, tenant, has_fingerprint) in [
-        (HandoffPurpose::Shutdown, "", true),
-        (HandoffPurpose::Decommission, "", false),
-        (HandoffPurpose::Decommission, "shop", true),
-    ] {
-        let directory = tempfile::tempdir().unwrap();
-        let [source, peer] = open_nodes(directory.path());
-        let mut address = address("http://a", tenant, "");
-        address.rules = Some(Arc::new(DropRules("a")));
-        source.set_address(address.clone());
-        peer.set_address(address.clone());
-        source.queue_with_rules(QUEUE, "abc", "").await;
+async fn node_that_may_restart_hands_a_queue_without_an_address_only_to_a_node_without_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, with_address, without] = open_nodes(directory.path());
+    with_address.set_address(address("http://a", "", ""));
+    source.fill(QUEUE, 2).await;
 
-        let mut target = reliable(&[&peer]);
-        target.earlier = vec![0];
-        source.leave(purpose, &target).await;
-        let chunk = target.chunks.lock().remove(0);
-        assert_eq!(
-            chunk.backend,
-            has_fingerprint.then(|| address.legacy_fingerprint(None))
-        );
-        assert_eq!(describe(&chunk.records[0].to_record()), "bc none");
+    for (peer, expected) in [(&with_address, 0), (&without, 2)] {
+        let target = reliable(&[peer]);
+        source.leave(HandoffPurpose::Shutdown, &target).await;
+        assert_eq!(target.chunks.lock()[0].required_backend, Some(0));
+        assert_eq!(peer.records(EXPORTER).len(), expected);
     }
 }
 
 #[tokio::test]
-async fn samples_of_an_earlier_release_never_pass_the_rules_of_the_receiver() {
+async fn samples_of_a_lost_node_never_pass_the_rules_of_the_receiver() {
     let directory = tempfile::tempdir().unwrap();
     let [source, peer] = open_nodes(directory.path());
     source.queue_with_rules(QUEUE, "abc", "x").await;
-    // Without a configuration, the source sends the fields of an earlier release.
-    let target = faulty_target(&[&peer], |_, _| Fault::Refuse);
-    hand_off_within(&source, &target, Duration::from_secs(1)).await;
-    let at_decommission = target.chunks.lock().remove(0);
-    let at_restart = HandoffChunk {
-        backend: Some(address("http://a", "", "").legacy_fingerprint(None)),
-        ..at_decommission.clone()
-    };
-
     peer.set_rules("b");
-    let error = peer
-        .inbox
-        .receive(at_restart.clone().into_bytes())
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("other rules"), "{error}");
-    peer.inbox
-        .receive(at_decommission.into_bytes())
-        .await
-        .unwrap();
-    assert_eq!(queued(&peer), ["abc x,b"]);
 
-    let same = TestNode::open(directory.path(), "same");
-    same.set_rules("x");
-    same.inbox.receive(at_restart.into_bytes()).await.unwrap();
-    assert_eq!(queued(&same), ["abc x"]);
+    source.hand_off(&reliable(&[&peer])).await;
+    assert_eq!(queued(&peer), ["abc x,b"]);
 }
