@@ -62,7 +62,6 @@ pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
 pub use status::{ClusterStatus, PeerStatus};
 pub use transfer::{KeyedState, StateChunk, StateExport, StateTransfer, TransferError};
-pub(crate) use wire::{OTHER_CONFIGURATION, RING_CHANGED};
 pub use wire::{PeerAck, PeerRequest};
 pub use withdrawal::PendingDiscovery;
 pub use workload::{LoadMeter, Workload};

@@ -124,8 +124,8 @@ impl Tenant {
         ))
     }
 
-    /// The full name, if the tenant is local. Messages to other nodes carry it in a field of its own
-    /// beside the bare name, because a version without local tenants would send it to backends.
+    /// The full name, if the tenant is local. Kafka envelopes store it in a field of its own, beside
+    /// the bare name.
     pub fn local_name(&self) -> Option<String> {
         self.is_local().then(|| self.to_string())
     }

@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt, future::Future, pin::Pin, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{PeerAck, PeerRequest, wire::NO_HANDLER};
+use super::{PeerAck, PeerRequest};
 use crate::batch::{MemoryReservation, Refusal, RefusalCause};
 
 /// The future returned by [`PeerHandler::handle`].
@@ -68,7 +68,7 @@ impl PeerHandlers {
     /// If it has none, because this node runs a different configuration or is reloading.
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
         self.open.lock().get(component).cloned().ok_or_else(|| {
-            let message = format!("{component} {NO_HANDLER}");
+            let message = format!("{component} does not accept data from peers on this node");
             Refusal::caused_by(RefusalCause::NoPeerHandler, message)
         })
     }

@@ -1,15 +1,7 @@
 //! The client and server for peer requests: gRPC over mutual TLS, with certificate fingerprints
 //! distributed through the encrypted gossip.
 
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -106,9 +98,6 @@ struct PeerConnection {
 #[derive(Debug)]
 struct PeerTransport {
     channel: GrpcChannel,
-    /// From the member's last response. A downgraded member has a new certificate, and so a new
-    /// transport.
-    accepts_zstd: AtomicBool,
     sent_bytes: Counter,
 }
 
@@ -312,14 +301,13 @@ impl PeerTransport {
     fn new(channel: GrpcChannel, sent_bytes: Counter) -> Arc<Self> {
         Arc::new(Self {
             channel,
-            accepts_zstd: AtomicBool::new(false),
             sent_bytes,
         })
     }
 
     async fn call(&self, requests: Vec<PeerRequest>) -> Result<CallResponse, PeerError> {
         let count = requests.len();
-        let (codec, message) = self.encode(requests).await;
+        let (codec, message) = Self::encode(requests).await;
         let length: usize = message.iter().map(Bytes::len).sum();
         self.sent_bytes.inc_by(length as u64);
         let call = OutgoingCall {
@@ -338,20 +326,15 @@ impl PeerTransport {
                 CallError::NoAnswer(cause) => PeerError::Unreachable(cause.to_string()),
                 CallError::Status(status) => PeerError::Refused(wire::refusal_of(&status)),
             })?;
-        let response = wire::decode_responses(response, count).ok_or_else(|| {
+        wire::decode_responses(response, count).ok_or_else(|| {
             PeerError::Unreachable("failed to decode the peer's response".to_owned())
-        })?;
-        self.accepts_zstd
-            .store(response.accepts_zstd, Ordering::Relaxed);
-        Ok(response)
+        })
     }
 
-    async fn encode(&self, requests: Vec<PeerRequest>) -> (Codec, Vec<Bytes>) {
+    async fn encode(requests: Vec<PeerRequest>) -> (Codec, Vec<Bytes>) {
         let is_compressible = call_compression::is_compressible(&requests);
         let plain = wire::encode_requests(requests);
-        if is_compressible
-            && self.accepts_zstd.load(Ordering::Relaxed)
-            && let Some(compressed) = call_compression::compress(plain.clone()).await
+        if is_compressible && let Some(compressed) = call_compression::compress(plain.clone()).await
         {
             return (Codec::Zstd, vec![compressed]);
         }
@@ -466,7 +449,6 @@ impl PeerServer {
         Ok(CallResponse {
             results,
             shard_codec: first_shard.map(|shard| shard.queue_codec()),
-            accepts_zstd: true,
         })
     }
 
@@ -564,24 +546,6 @@ mod tests {
         }
     }
 
-    /// A version that cannot read compressed calls.
-    struct OlderServer;
-
-    impl grpc_server::GrpcMethodService for OlderServer {
-        async fn respond(
-            &self,
-            call: &mut grpc_server::IncomingCall,
-        ) -> Response<GrpcResponseBody> {
-            let mut body = call.body();
-            let message = grpc::read(&mut body, CALL_BYTES_MAX, &mut |_| Ok(())).await;
-            wire::decode_requests(message.unwrap().bytes).unwrap();
-            grpc::succeed(grpc::frame(&GrpcMessage {
-                compressed: false,
-                bytes: Bytes::from_static(b"\x0a\x00"),
-            }))
-        }
-    }
-
     fn shard_body() -> Bytes {
         vec![7; 100_000].into()
     }
@@ -601,12 +565,7 @@ mod tests {
 
     async fn connect_peer(handlers: PeerHandlers) -> (PeerConnection, ListenerRegistry) {
         let memory = MemoryBudget::new(1 << 20);
-        connect_service(PeerServer { handlers, memory }).await
-    }
-
-    async fn connect_service(
-        service: impl grpc_server::GrpcMethodService,
-    ) -> (PeerConnection, ListenerRegistry) {
+        let service = PeerServer { handlers, memory };
         let listeners = ListenerRegistry::new(&MetricsRegistry::default());
         let any_port = ListenAddress::Tcp("127.0.0.1:0".to_owned());
         let listener = listeners.open(&any_port).await.unwrap();
@@ -649,21 +608,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_of_all_tenants_are_compressed_after_the_first_response() {
+    async fn calls_of_all_tenants_are_compressed() {
         let handlers = PeerHandlers::default();
         let _guard = handlers.open("receiver", Arc::new(CheckingHandler));
         let (mut connection, _listeners) = connect_peer(handlers).await;
-        assert!(call_bytes(&mut connection, "a").await > 100_000);
         for tenant in ["a", "b"] {
             assert!(call_bytes(&mut connection, tenant).await < 1000);
-        }
-    }
-
-    #[tokio::test]
-    async fn older_version_receives_uncompressed_calls() {
-        let (mut connection, _listeners) = connect_service(OlderServer).await;
-        for _ in 0..2 {
-            assert!(call_bytes(&mut connection, "a").await > 100_000);
         }
     }
 

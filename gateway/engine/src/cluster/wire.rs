@@ -22,22 +22,12 @@ use crate::{
 /// The gRPC method that accepts peer requests.
 pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
 
-/// The message of [`RefusalCause::NoPeerHandler`]. Members up to version 0.2.0 recognise this cause
-/// and the next two only by their messages, so the wording must not change.
-pub(super) const NO_HANDLER: &str = "does not accept data from peers on this node";
-
-/// The message of [`RefusalCause::RingChanged`].
-pub(crate) const RING_CHANGED: &str = "the ring has changed since the request was routed";
-
-/// The message of [`RefusalCause::OtherConfiguration`].
-pub(crate) const OTHER_CONFIGURATION: &str = "the cluster nodes run different configurations";
-
-/// The causes that the routing node acts on, each with its number in a response and its message. The
-/// others stay on the owner: a node would otherwise withdraw from the ring because a peer is full.
-const WIRE_CAUSES: [(RefusalCause, u32, &str); 3] = [
-    (RefusalCause::RingChanged, 1, RING_CHANGED),
-    (RefusalCause::NoPeerHandler, 2, NO_HANDLER),
-    (RefusalCause::OtherConfiguration, 3, OTHER_CONFIGURATION),
+/// The causes that the routing node acts on, each with its number in a response. The others stay on
+/// the owner: a node would otherwise withdraw from the ring because a peer is full.
+const WIRE_CAUSES: [(RefusalCause, u32); 3] = [
+    (RefusalCause::RingChanged, 1),
+    (RefusalCause::NoPeerHandler, 2),
+    (RefusalCause::OtherConfiguration, 3),
 ];
 
 /// The number of every cause that [`WIRE_CAUSES`] lacks.
@@ -108,12 +98,12 @@ struct WireRequest {
     ring: Option<u64>,
     #[prost(message, optional, tag = "8")]
     otlp: Option<WireOtlp>,
-    /// Replaces `tenant`; see [`Tenant::local_name`].
+    /// Replaces `tenant`. A 0.3.0 node sends the mark of a local tenant only here.
     #[prost(string, optional, tag = "15")]
     local_tenant: Option<String>,
 }
 
-/// Describes an OTLP body. Older versions ignore it.
+/// Describes an OTLP body.
 #[derive(Clone, PartialEq, Message)]
 struct WireOtlp {
     #[prost(uint64, tag = "1")]
@@ -139,6 +129,7 @@ struct WireResponses {
     responses: Vec<WireResponse>,
     #[prost(string, optional, tag = "2")]
     shard_codec: Option<String>,
+    /// Always set, because a 0.3.0 node compresses its calls only after it has read this.
     #[prost(bool, tag = "3")]
     accepts_zstd: bool,
 }
@@ -147,11 +138,8 @@ struct WireResponses {
 #[derive(Debug, PartialEq)]
 pub(super) struct CallResponse {
     pub(super) results: Vec<Result<PeerAck, Refusal>>,
-    /// The codec in which the owner queues shards like these, if the call revealed it. Versions
-    /// that cannot read compressed shards never set it.
+    /// The codec in which the owner queues shards like these, if the call revealed it.
     pub(super) shard_codec: Option<Codec>,
-    /// Whether the owner can read compressed calls.
-    pub(super) accepts_zstd: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -166,7 +154,8 @@ struct WireResponse {
     /// The delay before a retry.
     #[prost(uint64, optional, tag = "4")]
     retry_after_milliseconds: Option<u64>,
-    /// The number of a refusal's cause. Members up to version 0.2.0 neither set nor read it.
+    /// The number of a refusal's cause. It is written even if it is 0, because a 0.3.0 node
+    /// otherwise searches the message, which can quote a client's data.
     #[prost(uint32, optional, tag = "5")]
     cause: Option<u32>,
 }
@@ -222,7 +211,7 @@ impl WireOtlp {
 }
 
 impl PeerRequest {
-    /// No component has this ID, so members of all versions refuse a ping at once.
+    /// No component has this ID, so members refuse a ping at once.
     pub(super) fn ping() -> Self {
         Self::empty("ping")
     }
@@ -265,8 +254,8 @@ impl PeerRequest {
         let wire = WireRequest {
             component: self.component,
             signal: self.signal.to_string(),
-            tenant: self.tenant.bare_name().to_owned(),
-            local_tenant: self.tenant.local_name(),
+            tenant: self.tenant.as_str().to_owned(),
+            local_tenant: None,
             metadata: self.metadata.iter().map(header).collect(),
             ring: self.ring,
             otlp: self.otlp.map(|otlp| WireOtlp {
@@ -316,7 +305,7 @@ pub(super) fn encode_responses(response: CallResponse) -> Bytes {
             .map(WireResponse::from)
             .collect(),
         shard_codec: response.shard_codec.map(|codec| codec.as_str().to_owned()),
-        accepts_zstd: response.accepts_zstd,
+        accepts_zstd: true,
     };
     wire.encode_to_vec().into()
 }
@@ -330,7 +319,6 @@ pub(super) fn decode_responses(bytes: Bytes, requests: usize) -> Option<CallResp
         shard_codec: wire
             .shard_codec
             .map(|name| name.parse::<Codec>().unwrap_or_default()),
-        accepts_zstd: wire.accepts_zstd,
     })
 }
 
@@ -367,7 +355,7 @@ impl WireResponse {
         }
         let delay = self.retry_after_milliseconds.map(Duration::from_millis);
         Err(Refusal {
-            cause: decode_cause(self.cause, &self.message),
+            cause: self.cause.and_then(decode_cause),
             ..refusal_from_code(self.code.into(), &self.message, delay)
         })
     }
@@ -379,10 +367,7 @@ fn requested_delay(status: &Status) -> Option<Duration> {
 
 /// Converts the status of a failed call into a refusal for the client.
 pub(super) fn refusal_of(status: &Status) -> Refusal {
-    Refusal {
-        cause: decode_cause(None, status.message()),
-        ..refusal_from_code(status.code(), status.message(), requested_delay(status))
-    }
+    refusal_from_code(status.code(), status.message(), requested_delay(status))
 }
 
 /// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
@@ -407,16 +392,13 @@ fn refusal_from_code(code: Code, message: &str, delay: Option<Duration>) -> Refu
 fn encode_cause(refusal: &Refusal) -> u32 {
     let mut causes = WIRE_CAUSES.into_iter();
     causes
-        .find_map(|(cause, number, _)| refusal.has_cause(cause).then_some(number))
+        .find_map(|(cause, number)| refusal.has_cause(cause).then_some(number))
         .unwrap_or(OTHER_CAUSE)
 }
 
-/// Reads a cause from its number, or from the message if the owner sent no number.
-fn decode_cause(sent_number: Option<u32>, message: &str) -> Option<RefusalCause> {
-    WIRE_CAUSES.into_iter().find_map(|(cause, number, text)| {
-        let is_match = sent_number.map_or_else(|| message.contains(text), |sent| sent == number);
-        is_match.then_some(cause)
-    })
+fn decode_cause(sent: u32) -> Option<RefusalCause> {
+    let mut causes = WIRE_CAUSES.into_iter();
+    causes.find_map(|(cause, number)| (number == sent).then_some(cause))
 }
 
 #[cfg(test)]
@@ -459,25 +441,19 @@ mod tests {
     }
 
     #[test]
-    fn older_version_reads_a_local_tenant_without_its_mark() {
-        let encoded = encode_requests(vec![peer_request("(local)bob", b"")]).concat();
-        assert_eq!(
-            WireBatch::decode(&*encoded).unwrap().requests[0].tenant,
-            "bob"
-        );
+    fn local_tenant_is_read_from_field_15() {
+        let encoded = b"\x0a\x17\x12\x04logs\x1a\x03bob\x7a\x0a(local)bob";
+        let decoded = decode_requests(Bytes::from_static(encoded)).unwrap();
+        assert_eq!(decoded[0].as_ref().unwrap().tenant.as_str(), "(local)bob");
     }
 
-    /// A response as members up to version 0.2.0 declare it.
-    #[derive(Clone, PartialEq, Message)]
-    struct OlderResponse {
-        #[prost(uint64, tag = "1")]
-        rejected: u64,
-        #[prost(string, tag = "2")]
-        message: String,
-        #[prost(int32, tag = "3")]
-        code: i32,
-        #[prost(uint64, optional, tag = "4")]
-        retry_after_milliseconds: Option<u64>,
+    #[test]
+    fn response_announces_zstd() {
+        let response = CallResponse {
+            results: Vec::new(),
+            shard_codec: None,
+        };
+        assert_eq!(encode_responses(response), &b"\x18\x01"[..]);
     }
 
     fn receive_cause(encoded: &[u8]) -> Option<RefusalCause> {
@@ -488,47 +464,18 @@ mod tests {
     }
 
     #[test]
-    fn causes_are_exchanged_with_older_members_as_messages() {
-        for (cause, message, older_message) in [
-            (
-                RefusalCause::NoPeerHandler,
-                NO_HANDLER,
-                "does not accept data from peers on this node",
-            ),
-            (
-                RefusalCause::RingChanged,
-                RING_CHANGED,
-                "the ring has changed since the request was routed",
-            ),
-            (
-                RefusalCause::OtherConfiguration,
-                OTHER_CONFIGURATION,
-                "the cluster nodes run different configurations",
-            ),
+    fn cause_travels_as_a_fixed_number_in_field_5() {
+        for (cause, number) in [
+            (RefusalCause::WalFull, 0),
+            (RefusalCause::RingChanged, 1),
+            (RefusalCause::NoPeerHandler, 2),
+            (RefusalCause::OtherConfiguration, 3),
         ] {
-            let sent = WireResponse::from(Err(Refusal::caused_by(cause, message)));
-            let mut older = OlderResponse::decode(&*sent.encode_to_vec()).unwrap();
-            assert_eq!(older.message, older_message);
-            assert_eq!(older.code, Code::Unavailable as i32);
-
-            older.message = format!("a.b.c {older_message}");
-            assert_eq!(receive_cause(&older.encode_to_vec()), Some(cause));
-            older.message = "no".to_owned();
-            assert_eq!(receive_cause(&older.encode_to_vec()), None);
+            let refusal = Refusal::caused_by(cause, "any words");
+            let encoded = WireResponse::from(Err(refusal)).encode_to_vec();
+            assert!(encoded.ends_with(&[0x28, number]), "{encoded:?}");
+            assert_eq!(receive_cause(&encoded), (number > 0).then_some(cause));
         }
-    }
-
-    #[test]
-    fn cause_does_not_depend_on_the_message() {
-        let encode = |refusal: Refusal| WireResponse::from(Err(refusal)).encode_to_vec();
-        for (cause, ..) in WIRE_CAUSES {
-            let reworded = Refusal::caused_by(cause, "other words");
-            assert_eq!(receive_cause(&encode(reworded)), Some(cause));
-        }
-
-        // A message can quote a client's data.
-        let quoting = Refusal::malformed(format!("invalid label {RING_CHANGED:?}"));
-        assert_eq!(receive_cause(&encode(quoting)), None);
 
         let from_newer_member = WireResponse {
             code: Code::Unavailable.into(),
@@ -536,13 +483,6 @@ mod tests {
             ..WireResponse::default()
         };
         assert_eq!(receive_cause(&from_newer_member.encode_to_vec()), None);
-
-        // A node would otherwise withdraw from the ring because a peer is full.
-        let full = Refusal::caused_by(RefusalCause::WalFull, "full");
-        assert_eq!(
-            WireResponse::from(Err(full)).read().unwrap_err().cause,
-            None
-        );
     }
 
     #[test]
@@ -574,7 +514,6 @@ mod tests {
         let bytes = encode_responses(CallResponse {
             results,
             shard_codec: None,
-            accepts_zstd: true,
         });
         assert_eq!(decode_responses(bytes.clone(), count + 1), None);
 

@@ -19,9 +19,8 @@ use crate::{
         RefusalCause, Signal, offload,
     },
     cluster::{
-        ClusterNode, HandlerGuard, KeyAnnouncement, KeyTenure, OTHER_CONFIGURATION, OwnershipLease,
-        OwnershipSnapshot, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, RING_CHANGED,
-        Ring, RingKey, WantedKey,
+        ClusterNode, HandlerGuard, KeyAnnouncement, KeyTenure, OwnershipLease, OwnershipSnapshot,
+        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, RingKey, WantedKey,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::{SeriesIdentity, TenantGuard},
@@ -229,7 +228,7 @@ impl ShardRouter {
     }
 
     fn lacks_routing_key(&self, ring: &Ring) -> bool {
-        self.wanted_key.is_some() && ring.layout().lacks_routing_key(&self.component)
+        self.wanted_key.is_some() && ring.layout().routing_key(&self.component).is_none()
     }
 
     async fn wait_for_routing_key(&self, batch: &Batch) -> Result<(), Refusal> {
@@ -477,7 +476,9 @@ impl ShardRouter {
     ) -> Result<Batch, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
-            let message = format!("this node does not accept {signal}; {OTHER_CONFIGURATION}");
+            let message = format!(
+                "this node does not accept {signal}; the cluster nodes run different configurations"
+            );
             return Err(Refusal::caused_by(
                 RefusalCause::OtherConfiguration,
                 message,
@@ -487,7 +488,8 @@ impl ShardRouter {
         if let Some(ring) = request.ring
             && !self.cluster.wait_for_handover_to(ring).await
         {
-            return Err(Refusal::caused_by(RefusalCause::RingChanged, RING_CHANGED));
+            let message = "the ring has changed since the request was routed";
+            return Err(Refusal::caused_by(RefusalCause::RingChanged, message));
         }
 
         // The peer has validated the request, so a failure here is not the client's fault.

@@ -35,7 +35,7 @@ pub enum TransferError {
     /// Another export follows, so the state should be kept.
     #[error("the ring changed during the state transfer")]
     RingChanged,
-    /// The owner runs an older version or another configuration, and continues without the state.
+    /// The owner runs another configuration, and continues without the state.
     #[error("the new owner does not accept this component's state")]
     Unsupported,
     /// The owner continues without the state.

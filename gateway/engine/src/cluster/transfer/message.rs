@@ -55,7 +55,7 @@ impl ComponentTransfer {
     }
 }
 
-/// Whether the member lacks the component, or runs a version that does not transfer state.
+/// Whether the member has no handler for the component's state.
 pub(super) fn is_unsupported(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused(refusal) if refusal.has_cause(RefusalCause::NoPeerHandler))
 }

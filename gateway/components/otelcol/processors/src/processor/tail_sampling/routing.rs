@@ -30,8 +30,7 @@ pub(super) const ROUTING_DELAY: Duration = CALL_INTERVAL.saturating_add(Duration
 /// The shortest wait for an owner. It outlasts the detection of a failed member.
 const OWNER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-/// Follows the usual attributes of a record. Earlier versions ignore it, and treat the spans as
-/// their own.
+/// Follows the usual attributes of a record.
 #[derive(Message)]
 struct RoutingAttributes {
     #[prost(bool, tag = "102")]
@@ -154,8 +153,7 @@ impl Consumer for SpanRouting {
     }
 }
 
-/// Stores the spans that peers send to their owner. Earlier versions do so before they acknowledge
-/// their client.
+/// Stores the spans that peers send to their owner from their outgoing records.
 impl PeerHandler for SpanRouting {
     fn handle(
         &self,

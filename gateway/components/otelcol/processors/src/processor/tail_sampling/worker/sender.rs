@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, RefusalKind},
-    cluster::{PeerRequest, StateChunk, StateExport, TransferError},
+    cluster::{StateChunk, StateExport},
     delivery::batch_of,
     graph::ComponentError,
     trace_tracker::TraceId,
@@ -252,9 +252,8 @@ impl SpanSender {
         };
 
         if let SpanDestination::Members(export, members) = destination {
-            let is_stored = self
-                .send_to_member(export, &members[to as usize], &batch(&spans))
-                .await;
+            let is_stored =
+                Self::send_to_member(export, &members[to as usize], &batch(&spans)).await;
             let end = None;
             return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
         }
@@ -303,7 +302,7 @@ impl SpanSender {
     }
 
     /// Returns whether the member has stored the spans.
-    async fn send_to_member(&self, export: &StateExport, member: &str, batch: &Batch) -> bool {
+    async fn send_to_member(export: &StateExport, member: &str, batch: &Batch) -> bool {
         let Ok(body) = batch.payload.otlp_body() else {
             return false;
         };
@@ -312,25 +311,7 @@ impl SpanSender {
             metadata: batch.context.metadata.clone(),
             body: body.clone(),
         };
-
-        let sent = export.send(member, chunk).await;
-        if sent != Err(TransferError::Unsupported) {
-            return sent.is_ok();
-        }
-
-        // Older versions accept the spans as routed input.
-        let ctx = &self.common.ctx;
-        let request = PeerRequest {
-            component: ctx.id().to_string(),
-            signal: batch.signal(),
-            tenant: batch.context.tenant.clone(),
-            metadata: batch.context.metadata.clone(),
-            client: None,
-            ring: None,
-            otlp: None,
-            body,
-        };
-        ctx.services().cluster().send(member, request).await.is_ok()
+        export.send(member, chunk).await.is_ok()
     }
 
     async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {

@@ -198,9 +198,9 @@ async fn spans_that_no_owner_stores_are_decided_locally() {
     assert!(first.queue().unwrap().balances());
 }
 
-/// Without clustering, a sampler reads outgoing records as earlier versions do.
+/// Without clustering, a sampler treats the spans of outgoing records as its own.
 #[tokio::test]
-async fn waiting_spans_of_sampled_traces_survive_a_crash_and_a_rollback() {
+async fn waiting_spans_of_sampled_traces_survive_a_crash_and_the_end_of_clustering() {
     let network = Arc::new(Network::default());
     network.refuses_spans.store(true, Ordering::Relaxed);
     let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
