@@ -92,13 +92,9 @@ impl Pins {
     }
 
     /// Computes pins that balance the load better than those of `ring`, given each member's `work`
-    /// by name. Returns `None` if no move helps.
-    pub fn improved(ring: &Ring, work: &BTreeMap<&str, &ShardWorkload>) -> Option<Self> {
-        Self::improved_with(ring, work, &KeyCosts::new())
-    }
-
-    /// Like [`Pins::improved`], but also moves the spreadable keys that are not spread.
-    pub fn improved_with(
+    /// by name. It also moves the `spreadable` keys that are not spread. Returns `None` if no move
+    /// helps.
+    pub fn improved(
         ring: &Ring,
         work: &BTreeMap<&str, &ShardWorkload>,
         spreadable: &KeyCosts,
@@ -402,7 +398,7 @@ mod tests {
         for _ in 0..100 {
             let work = measure_work(&ring, costs);
             let by_name = ring.members().iter().map(|name| &**name).zip(&work);
-            let Some(pins) = Pins::improved(&ring, &by_name.collect()) else {
+            let Some(pins) = Pins::improved(&ring, &by_name.collect(), &KeyCosts::new()) else {
                 return (before, peak_load_ratio(&work), ring.pins().len());
             };
             assert!(pins > *ring.pins());
@@ -447,7 +443,7 @@ mod tests {
         let idle = ShardWorkload::default();
         for work in [[&much, &much, &much], [&much, &idle, &much]] {
             let by_name = ring.members().iter().map(|name| &**name).zip(work);
-            let _ = Pins::improved(&ring, &by_name.collect());
+            let _ = Pins::improved(&ring, &by_name.collect(), &KeyCosts::new());
         }
     }
 
@@ -467,7 +463,7 @@ mod tests {
             heavy: vec![(numbered_key(1), 40)],
         };
         let by_name = ring.members().iter().map(|name| &**name).zip(&work);
-        let pins = Pins::improved(&ring, &by_name.collect()).unwrap();
+        let pins = Pins::improved(&ring, &by_name.collect(), &KeyCosts::new()).unwrap();
         assert!(pins.is_empty() && pins > away);
     }
 

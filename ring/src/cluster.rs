@@ -393,7 +393,7 @@ async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
     None
 }
 
-/// The key `gossip` is reserved: it makes some older releases use a different protocol.
+/// The values that a member publishes first, in this order.
 fn initial_values(options: &Options, zone: Option<String>) -> Vec<(String, String)> {
     let values = [
         (ZONE, zone),
@@ -425,3 +425,25 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zone_and_routing_are_published_before_the_state_and_version() {
+        let options = Options {
+            cluster: "test".to_owned(),
+            name: "a".to_owned(),
+            listen: ([127, 0, 0, 1], 1).into(),
+            advertise: None,
+            join: Vec::new(),
+            peer: None,
+            certificate: None,
+            version: "1.2.3".to_owned(),
+        };
+        let values = initial_values(&options, Some("east".to_owned()));
+        let keys: Vec<_> = values.into_iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, ["availability_zone", "routing", "state", "version"]);
+    }
+}

@@ -1,33 +1,18 @@
-//! Encodes chitchat messages in the format that each peer supports.
-//!
-//! Every uncompressed message ends with a marker, which older releases ignore. The last message
-//! received from an address selects the format for that address:
-//!
-//! | last message received     | compression | datagrams                         |
-//! |---------------------------|-------------|-----------------------------------|
-//! | none                      | none        | up to 1,200 bytes each            |
-//! | marked or compressed      | zstd        | up to 1,200 bytes each            |
-//! | unmarked (older release)  | none        | at most two, fragmented by IP     |
+//! Converts between chitchat messages and bytes. A message that needs several datagrams is compressed.
 
-use std::{cmp::Reverse, collections::HashMap, net::SocketAddr};
+use std::{cmp::Reverse, net::SocketAddr};
 
 use anyhow::Context;
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 
 use crate::crypto::{MESSAGE_BYTES_MAX, SAFE_MESSAGE_BYTES_MAX};
 
-/// Announces support for split and compressed messages. Must not start with [`LEGACY_MAGIC`].
-const MARKER: &[u8] = b"zs1";
-
-/// Starts the messages of a protocol that some older releases use among themselves. They send them
-/// to an upgraded node until they notice that its previous process is gone.
-const LEGACY_MAGIC: &[u8] = b"c2";
+/// Follows each message. Without it, a 0.3.0 node replies uncompressed, in datagrams that need IP
+/// fragmentation.
+const TRAILER: &[u8] = b"zs1";
 
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 const ZSTD_LEVEL: i32 = 1;
-
-/// Maximum number of addresses whose format is cached.
-const PEERS_MAX: usize = 4096;
 
 /// Bytes of a chitchat header: magic number, protocol version and message type.
 const HEADER_BYTES: usize = 4;
@@ -42,81 +27,30 @@ pub(crate) const DIGEST_COUNTERS_BYTES: usize = 24;
 /// Number of generations accepted from a digest for one name and address.
 const GENERATIONS_MAX: usize = 2;
 
-/// Converts between chitchat messages and bytes, and tracks the format of each peer.
-#[derive(Debug, Default)]
-pub struct MessageCodec {
-    formats: HashMap<SocketAddr, WireFormat>,
+/// Encodes a message into the plaintext that is encrypted.
+pub fn encode_message(message: &ChitchatMessage) -> Vec<u8> {
+    let mut bytes = message.serialize_to_vec();
+    bytes.extend_from_slice(TRAILER);
+    if bytes.len() > SAFE_MESSAGE_BYTES_MAX
+        && let Ok(compressed) = zstd::bulk::compress(&bytes, ZSTD_LEVEL)
+        && compressed.len() < bytes.len()
+    {
+        return compressed;
+    }
+    bytes
 }
 
-/// A message that is ready to be encrypted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EncodedMessage {
-    /// The plaintext.
-    pub bytes: Vec<u8>,
-    /// Whether the recipient may be unable to reassemble more than two datagrams.
-    pub is_legacy: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WireFormat {
-    Current,
-    Legacy,
-}
-
-impl MessageCodec {
-    /// Encodes a message for the peer at `to`.
-    pub fn encode(&self, to: SocketAddr, message: &ChitchatMessage) -> EncodedMessage {
-        let format = self.formats.get(&to).copied();
-        let mut bytes = message.serialize_to_vec();
-        bytes.extend_from_slice(MARKER);
-        if format == Some(WireFormat::Current)
-            && bytes.len() > SAFE_MESSAGE_BYTES_MAX
-            && let Ok(compressed) = zstd::bulk::compress(&bytes, ZSTD_LEVEL)
-            && compressed.len() < bytes.len()
-        {
-            bytes = compressed;
-        }
-        let is_legacy = format == Some(WireFormat::Legacy);
-        EncodedMessage { bytes, is_legacy }
+/// Decodes an authenticated message.
+///
+/// # Errors
+/// If the message is malformed or decompresses to more than [`MESSAGE_BYTES_MAX`].
+pub fn decode_message(mut bytes: Vec<u8>) -> anyhow::Result<ChitchatMessage> {
+    if bytes.starts_with(ZSTD_MAGIC) {
+        bytes = zstd::bulk::decompress(&bytes, MESSAGE_BYTES_MAX)
+            .context("failed to decompress the message")?;
     }
-
-    /// Decodes an authenticated message from the peer at `from`. Returns `None` for a message that
-    /// is expected during an upgrade but has no chitchat equivalent.
-    ///
-    /// # Errors
-    /// If the message is malformed or decompresses to more than [`MESSAGE_BYTES_MAX`].
-    pub fn decode(
-        &mut self,
-        from: SocketAddr,
-        mut bytes: Vec<u8>,
-    ) -> anyhow::Result<Option<ChitchatMessage>> {
-        if bytes.starts_with(LEGACY_MAGIC) {
-            self.record(from, WireFormat::Legacy);
-            return Ok(None);
-        }
-        if bytes.starts_with(ZSTD_MAGIC) {
-            bytes = zstd::bulk::decompress(&bytes, MESSAGE_BYTES_MAX)
-                .context("failed to decompress the message")?;
-        }
-        let bytes = prune_digest(&bytes).unwrap_or(bytes);
-        let mut rest = &bytes[..];
-        let message = ChitchatMessage::deserialize(&mut rest)?;
-        let format = if rest.starts_with(MARKER) {
-            WireFormat::Current
-        } else {
-            WireFormat::Legacy
-        };
-        self.record(from, format);
-        Ok(Some(message))
-    }
-
-    fn record(&mut self, address: SocketAddr, format: WireFormat) {
-        if self.formats.len() >= PEERS_MAX && !self.formats.contains_key(&address) {
-            // Each peer's next message restores its entry.
-            self.formats.clear();
-        }
-        self.formats.insert(address, format);
-    }
+    let bytes = prune_digest(&bytes).unwrap_or(bytes);
+    ChitchatMessage::deserialize(&mut &bytes[..])
 }
 
 /// Removes all but the newest generations of each name and address from the message's digest.
@@ -165,9 +99,6 @@ fn prune_digest(message: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    const PEER: SocketAddr =
-        SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
-
     /// A SYN as every release writes it, for members given as name, generation and port.
     fn encode_syn(members: &[(String, u64, u16)]) -> Vec<u8> {
         let mut bytes = vec![0x53, 0xb0, 0, SYN];
@@ -194,33 +125,21 @@ mod tests {
     }
 
     #[test]
-    fn format_follows_the_last_message_from_the_peer() {
-        let plain = large_syn();
-        let mut codec = MessageCodec::default();
-        let message = parse_message(&plain);
-        let marked = [&plain, MARKER].concat();
-        let first = codec.encode(PEER, &message);
-        assert_eq!((&first.bytes, first.is_legacy), (&marked, false));
+    fn message_ends_with_the_trailer_and_is_compressed_if_large() {
+        let small = encode_syn(&[("a".to_owned(), 7, 1)]);
+        let encoded = encode_message(&parse_message(&small));
+        assert_eq!(encoded, [&small[..], b"zs1"].concat());
 
-        codec.decode(PEER, marked.clone()).unwrap();
-        let compressed = codec.encode(PEER, &message);
-        assert!(!compressed.is_legacy && compressed.bytes.len() < plain.len() / 2);
-        let decoded = codec.decode(PEER, compressed.bytes.clone()).unwrap();
-        assert_eq!(decoded.as_ref(), Some(&message));
-        assert_eq!(codec.encode(PEER, &message), compressed);
+        let large = [&large_syn()[..], b"zs1"].concat();
+        let message = parse_message(&large);
+        let compressed = encode_message(&message);
+        assert!(compressed.len() < large.len() / 2);
+        let plain = zstd::bulk::decompress(&compressed, MESSAGE_BYTES_MAX).unwrap();
+        assert_eq!(plain, large);
 
-        // After a rollback: plain chitchat, a SYN with a legacy trailer, and a legacy message.
-        let trailer = b"c2\x01\x02\x03\x04";
-        for (old, is_chitchat) in [
-            (plain.clone(), true),
-            ([&plain[..], trailer].concat(), true),
-            (trailer.to_vec(), false),
-        ] {
-            codec.decode(PEER, marked.clone()).unwrap();
-            let decoded = codec.decode(PEER, old).unwrap();
-            assert_eq!(decoded.as_ref(), is_chitchat.then_some(&message));
-            let reply = codec.encode(PEER, &message);
-            assert_eq!((&reply.bytes, reply.is_legacy), (&marked, true));
+        // A 0.3.0 node does not compress its first message to a peer.
+        for bytes in [compressed, large] {
+            assert_eq!(decode_message(bytes).unwrap(), message);
         }
     }
 
@@ -230,11 +149,9 @@ mod tests {
         oversized.resize(MESSAGE_BYTES_MAX + 1, 0);
         let oversized = zstd::bulk::compress(&oversized, ZSTD_LEVEL).unwrap();
         let truncated = large_syn()[..500].to_vec();
-        let mut codec = MessageCodec::default();
         for bytes in [vec![], b"noise".to_vec(), truncated, oversized] {
-            codec.decode(PEER, bytes).unwrap_err();
+            decode_message(bytes).unwrap_err();
         }
-        assert!(codec.formats.is_empty());
     }
 
     #[test]
@@ -253,16 +170,7 @@ mod tests {
             ("b", 1, 2),
         ];
         let retained = [("a", 1, 1), ("a", 4, 2), ("a", 5, 2), ("b", 1, 2)];
-        let decoded = MessageCodec::default().decode(PEER, members(&all));
-        assert_eq!(decoded.unwrap(), Some(parse_message(&members(&retained))));
-    }
-
-    #[test]
-    fn format_table_is_bounded() {
-        let mut codec = MessageCodec::default();
-        for port in 0..=PEERS_MAX as u16 {
-            codec.record(SocketAddr::new(PEER.ip(), port), WireFormat::Current);
-        }
-        assert!(codec.formats.len() <= PEERS_MAX);
+        let decoded = decode_message(members(&all));
+        assert_eq!(decoded.unwrap(), parse_message(&members(&retained)));
     }
 }

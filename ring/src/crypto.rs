@@ -53,9 +53,6 @@ const TAG: usize = 16;
 /// The size of a datagram with an empty message.
 pub(crate) const EMPTY_DATAGRAM_BYTES: usize = HEADER + TAG;
 
-/// Message bytes in the largest datagram.
-const PART_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER - TAG;
-
 type Session = [u8; 16];
 
 /// Encrypts the messages of one session.
@@ -127,31 +124,11 @@ impl Encryptor {
         clock: Duration,
         message: &[u8],
     ) -> Option<Vec<Vec<u8>>> {
-        self.seal_parts(keys, clock, message, SAFE_MESSAGE_BYTES_MAX)
-    }
-
-    /// Like [`Encryptor::seal`], but produces at most two datagrams, as older releases require.
-    pub fn seal_long(
-        &mut self,
-        keys: &KeyRing,
-        clock: Duration,
-        message: &[u8],
-    ) -> Option<Vec<Vec<u8>>> {
-        self.seal_parts(keys, clock, message, PART_BYTES_MAX)
-    }
-
-    fn seal_parts(
-        &mut self,
-        keys: &KeyRing,
-        clock: Duration,
-        message: &[u8],
-        part_bytes_max: usize,
-    ) -> Option<Vec<Vec<u8>>> {
         if message.len() > MESSAGE_BYTES_MAX {
             return None;
         }
         // An empty message still takes one datagram.
-        let parts = message.len().div_ceil(part_bytes_max).max(1);
+        let parts = message.len().div_ceil(SAFE_MESSAGE_BYTES_MAX).max(1);
         let size = message.len().div_ceil(parts);
         let datagrams = (0..parts).map(|part| {
             let bytes =
@@ -391,34 +368,24 @@ mod tests {
         let mut encryptor = Encryptor::new();
         let mut decryptor = Decryptor::default();
         let short = SAFE_MESSAGE_BYTES_MAX;
-        let long = PART_BYTES_MAX;
-        for size in [0, 1, short, short + 1, long, long + 1, MESSAGE_BYTES_MAX] {
+        for size in [0, 1, short, short + 1, MESSAGE_BYTES_MAX] {
             let message: Vec<u8> = (0..size).map(|at| at as u8).collect();
-            for (is_long, part_max, datagram_max) in [
-                (false, short, SAFE_DATAGRAM_BYTES_MAX),
-                (true, long, DATAGRAM_BYTES_MAX),
-            ] {
-                let datagrams = if is_long {
-                    encryptor.seal_long(&keys, NOW, &message)
-                } else {
-                    encryptor.seal(&keys, NOW, &message)
-                };
-                let datagrams = datagrams.unwrap();
-                assert!(datagrams.iter().all(|one| one.len() <= datagram_max));
-                assert_eq!(datagrams.len(), size.div_ceil(part_max).max(1));
+            let datagrams = encryptor.seal(&keys, NOW, &message).unwrap();
+            let longest = datagrams.iter().map(Vec::len).max().unwrap();
+            assert!(longest <= SAFE_DATAGRAM_BYTES_MAX);
+            assert_eq!(datagrams.len(), size.div_ceil(short).max(1));
 
-                // The parts may be reordered.
-                let mut opened: Vec<_> = datagrams
-                    .iter()
-                    .rev()
-                    .map(|datagram| decryptor.open(&keys, NOW, datagram).unwrap())
-                    .collect();
-                assert_eq!(opened.pop(), Some(Some(message.clone())));
-                assert_eq!(opened.iter().flatten().count(), 0);
-                for datagram in &datagrams {
-                    let again = decryptor.open(&keys, NOW, datagram);
-                    assert_eq!(again, Err(DatagramRejection::Replayed));
-                }
+            // The parts may be reordered.
+            let mut opened: Vec<_> = datagrams
+                .iter()
+                .rev()
+                .map(|datagram| decryptor.open(&keys, NOW, datagram).unwrap())
+                .collect();
+            assert_eq!(opened.pop(), Some(Some(message)));
+            assert_eq!(opened.iter().flatten().count(), 0);
+            for datagram in &datagrams {
+                let again = decryptor.open(&keys, NOW, datagram);
+                assert_eq!(again, Err(DatagramRejection::Replayed));
             }
         }
 

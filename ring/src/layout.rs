@@ -16,7 +16,7 @@ pub struct RingLayout {
     pub(crate) members: Vec<String>,
     pub(crate) zones: Vec<ZoneId>,
     pub(crate) pins: Pins,
-    routing_keys: Option<RoutingKeys>,
+    routing_keys: RoutingKeys,
 }
 
 impl RingLayout {
@@ -28,36 +28,31 @@ impl RingLayout {
             members: members.into_keys().collect(),
             zones: zones.unwrap_or_default(),
             pins,
-            routing_keys: None,
+            routing_keys: RoutingKeys::new(),
         }
     }
 
-    /// Sets the agreed routing keys. `None` means that some member cannot agree on any.
+    /// Sets the agreed routing keys.
     #[must_use]
-    pub fn with_routing_keys(mut self, keys: Option<RoutingKeys>) -> Self {
+    pub fn with_routing_keys(mut self, keys: RoutingKeys) -> Self {
         self.routing_keys = keys;
         self
     }
 
     /// The agreed routing keys with their component IDs, in order.
     pub fn routing_keys(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
-        self.routing_keys.iter().flatten()
+        self.routing_keys.iter()
     }
 
     /// The agreed routing key of a receiver.
     pub fn routing_key(&self, component: &str) -> Option<&[String]> {
-        Some(self.routing_keys.as_ref()?.get(component)?)
-    }
-
-    /// Whether the members can agree on a receiver's routing key, but have not yet.
-    pub fn lacks_routing_key(&self, component: &str) -> bool {
-        self.routing_keys.is_some() && self.routing_key(component).is_none()
+        self.routing_keys.get(component).map(Vec::as_slice)
     }
 
     /// Whether an item can have another key in the other layout, because a routing key or the set of
     /// spread keys differs.
     pub fn has_other_keys(&self, other: &Self) -> bool {
-        self.routing_keys().ne(other.routing_keys())
+        self.routing_keys != other.routing_keys
             || self.pins.spread_keys().ne(other.pins.spread_keys())
     }
 

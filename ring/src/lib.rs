@@ -18,7 +18,6 @@ mod balance;
 mod cluster;
 mod codec;
 mod crypto;
-mod deprecated;
 mod inbound;
 mod key;
 mod layout;
@@ -37,12 +36,11 @@ mod zone;
 pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, ShardWorkload};
 pub use chitchat::transport::{Socket, Transport};
 pub use cluster::{Cluster, Error, LEAVE_NOTICE, NAME_BYTES_MAX, Options};
-pub use codec::{EncodedMessage, MessageCodec};
+pub use codec::{decode_message, encode_message};
 pub use crypto::{
     CLOCK_TOLERANCE, DatagramRejection, Decryptor, Encryptor, MESSAGE_BYTES_MAX,
     SAFE_DATAGRAM_BYTES_MAX, SESSIONS_MAX,
 };
-pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
 pub use layout::{RingLayout, RoutingKeys};
 pub use liveness::SILENCE_MAX;

@@ -1,7 +1,7 @@
 //! Spreads the keys that are too heavy for one member.
 //!
 //! A *spreadable* key stands for many items that each have a key of their own, as a target does for
-//! its series. Spreading it is a pin to `*`, which earlier versions parse, republish and ignore.
+//! its series. Spreading it is a pin to `*`.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -145,7 +145,7 @@ mod tests {
             }
 
             let by_name = ring.members().iter().map(|name| &**name).zip(&work);
-            let moved = || Pins::improved_with(&ring, &by_name.collect(), &reported);
+            let moved = || Pins::improved(&ring, &by_name.collect(), &reported);
             match ring.pins().spreading(&reported, mean).or_else(moved) {
                 Some(pins) => ring = ring.pinning(&pins),
                 None => return work.iter().map(|it| it.rate).max().unwrap() as f64 / mean as f64,

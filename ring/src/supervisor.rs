@@ -46,9 +46,6 @@ pub struct Health {
     pub restarts: u64,
     /// The error, while gossip is down.
     pub fault: Option<String>,
-    /// Always 0.
-    #[deprecated(note = "the transport counts these in `Counts::malformed`")]
-    pub malformed: u64,
     /// Number of messages from other clusters that use the same key.
     pub foreign: u64,
     /// Number of processes listed in each gossip message: the live members and recently dead ones.

@@ -21,7 +21,8 @@ use socket2::{Domain, Type};
 use tokio::{net::UdpSocket, time::Instant};
 
 use crate::{
-    MessageCodec, Socket, Transport,
+    Socket, Transport,
+    codec::{decode_message, encode_message},
     crypto::{
         DATAGRAM_BYTES_MAX, DatagramRejection, Decryptor, EMPTY_DATAGRAM_BYTES, Encryptor,
         sender_clock,
@@ -99,7 +100,6 @@ struct EncryptedSocket {
     warned_at: HashMap<Discriminant<DatagramRejection>, Instant>,
     socket: UdpSocket,
     is_ipv6: bool,
-    codec: MessageCodec,
     encryptor: Encryptor,
     decryptor: Decryptor,
     buffer: Box<[u8]>,
@@ -159,7 +159,6 @@ impl Transport for EncryptedUdp {
             warned_at: HashMap::new(),
             socket,
             is_ipv6: address.is_ipv6(),
-            codec: MessageCodec::default(),
             encryptor: Encryptor::new(),
             decryptor: Decryptor::default(),
             introductions: (0, Instant::now()),
@@ -221,11 +220,14 @@ impl EncryptedSocket {
         }
 
         match plaintext {
-            Ok(bytes) => self.codec.decode(from, bytes?).unwrap_or_else(|error| {
-                let detail = format!("{}: {error:#}", DatagramRejection::Malformed);
-                self.reject(from, DatagramRejection::Malformed, &detail);
-                None
-            }),
+            Ok(bytes) => match decode_message(bytes?) {
+                Ok(message) => Some(message),
+                Err(error) => {
+                    let detail = format!("{}: {error:#}", DatagramRejection::Malformed);
+                    self.reject(from, DatagramRejection::Malformed, &detail);
+                    None
+                }
+            },
             Err(reason) => {
                 self.reject(from, reason, &reason);
                 None
@@ -290,15 +292,10 @@ impl EncryptedSocket {
     }
 
     async fn transmit(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let message = self.codec.encode(to, &message);
-        let datagrams = {
-            let keys = self.shared.keys();
-            if message.is_legacy {
-                self.encryptor.seal_long(&keys, unix_time(), &message.bytes)
-            } else {
-                self.encryptor.seal(&keys, unix_time(), &message.bytes)
-            }
-        };
+        let bytes = encode_message(&message);
+        let datagrams = self
+            .encryptor
+            .seal(&self.shared.keys(), unix_time(), &bytes);
         let to = self.socket_address(to);
         for datagram in datagrams.context("the gossip message is too large")? {
             self.socket.send_to(&datagram, to).await?;

@@ -224,7 +224,7 @@ impl View {
     }
 
     /// The members that keep zones from applying. Joining and leaving ones count, because they must
-    /// agree on the ring too, and may run a version without zones.
+    /// agree on the ring too.
     pub fn members_without_zone(&self) -> impl Iterator<Item = &str> {
         self.known_names().filter(|name| self.zone(name).is_none())
     }
@@ -232,12 +232,6 @@ impl View {
     /// What a live member has published with [`Cluster::set_routing`](crate::Cluster::set_routing).
     pub fn routing(&self, member: &str) -> Option<&str> {
         self.routing.get(member).map(String::as_str)
-    }
-
-    /// The members, also joining and leaving ones, whose version cannot agree on routing keys.
-    pub fn members_without_routing(&self) -> impl Iterator<Item = &str> {
-        self.known_names()
-            .filter(|name| self.routing(name).is_none())
     }
 
     /// The members whose first values have arrived. A heartbeat can arrive before them.
@@ -267,21 +261,10 @@ impl View {
         self.active().take(2).any(|member| member.name == self.me)
     }
 
-    /// Computes pins that balance the load better, if possible. Returns `None` while members run
-    /// different versions, because one of them may not support pins. Build metadata is ignored.
-    pub fn improved_pins(&self) -> Option<Pins> {
-        self.improved_pins_with(&KeyCosts::new())
-    }
-
-    /// Like [`View::improved_pins`], but also moves the spreadable keys that are not spread.
-    pub fn improved_pins_with(&self, spreadable: &KeyCosts) -> Option<Pins> {
-        let mut versions = self.active().map(|member| member.version.split('+').next());
-        let first = versions.next()?;
-        if versions.any(|version| version != first) {
-            return None;
-        }
+    /// See [`Pins::improved`].
+    pub fn improved_pins(&self, spreadable: &KeyCosts) -> Option<Pins> {
         let work = self.active().map(|member| (&*member.name, &member.work));
-        Pins::improved_with(&self.ring(), &work.collect(), spreadable)
+        Pins::improved(&self.ring(), &work.collect(), spreadable)
     }
 
     /// See [`Pins::spreading`]. A member that is alone spreads nothing.
@@ -326,13 +309,6 @@ impl View {
     /// Whether a newer process with this member's name has taken over its keys.
     pub fn is_superseded(&self) -> bool {
         self.superseded
-    }
-
-    /// Whether this member sees half of the known members or fewer, so that a larger partition may
-    /// exist.
-    #[deprecated(note = "it counts replaced members; count the expected ones with `is_in_contact`")]
-    pub fn is_minority(&self) -> bool {
-        !self.missing.is_empty() && self.members.len() <= self.missing.len()
     }
 
     /// The sum of all members' claims for `subject`.
@@ -487,21 +463,9 @@ mod tests {
         assert_eq!(balances, [false, true, false, false]);
 
         // The key has already moved off b, the overloaded member.
-        assert_eq!(view_from(0, "c").improved_pins(), None);
-        let better = view_from(0, "b").improved_pins().unwrap();
+        assert_eq!(view_from(0, "c").improved_pins(&KeyCosts::new()), None);
+        let better = view_from(0, "b").improved_pins(&KeyCosts::new()).unwrap();
         assert!(better > *view_from(0, "b").pins());
-
-        let mut members = members("b");
-        for (commit, member) in members.iter_mut().enumerate() {
-            member.1.set(VERSION, format!("0.2.0+{commit}"));
-        }
-        let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
-        assert_eq!(view.improved_pins(), Some(better));
-
-        // Another version may not support pins.
-        members[3].1.set(VERSION, "0.0.1");
-        let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
-        assert_eq!(view.improved_pins(), None);
     }
 
     #[test]
@@ -581,22 +545,6 @@ mod tests {
         let view = build_view(&nodes.collect::<Vec<_>>(), &[]);
         assert_eq!((view.members().count(), view.left_out()), (MEMBERS_MAX, 3));
         assert!(view.member(&name(MEMBERS_MAX)).is_none());
-    }
-
-    #[test]
-    #[expect(deprecated)]
-    fn minority_is_detected() {
-        let alive = [test_node("a", 1, State::Active)];
-        let gone = |names: &[&str], state| -> Vec<_> {
-            names.iter().map(|name| test_node(name, 1, state)).collect()
-        };
-        assert!(!build_view(&alive, &[]).is_minority());
-        assert!(build_view(&alive, &gone(&["b", "c"], State::Active)).is_minority());
-        // With two members, neither half has a quorum.
-        assert!(build_view(&alive, &gone(&["b"], State::Active)).is_minority());
-        assert!(!build_view(&alive, &gone(&["b", "c"], State::Leaving)).is_minority());
-        // A member that has restarted is not missing.
-        assert!(!build_view(&alive, &gone(&["a"], State::Active)).is_minority());
     }
 
     #[test]

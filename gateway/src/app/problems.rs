@@ -20,8 +20,8 @@ use std::{
 
 use support::line_budget::BudgetDirectory;
 
+use self::cluster::list_cluster_problems;
 pub use self::{
-    cluster::list_cluster_problems,
     log_budgets::is_being_thinned,
     parked::describe_parked,
     queues::{describe_lag, describe_pause},

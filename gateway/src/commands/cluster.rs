@@ -17,8 +17,6 @@ use super::{
     write_out,
 };
 use crate::{
-    admin::insert_problems,
-    app::problems::list_cluster_problems,
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
     cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions, OrderTimeout},
     net::ListenAddress,
@@ -65,7 +63,6 @@ fn print_status(options: &StatusOptions) -> ExitCode {
         AdminClient::new(&options.node)?
             .get("/api/v0/cluster")
             .await
-            .and_then(with_problems)
     }) {
         Ok(response) => response,
         Err(reason) => return fail(reason),
@@ -136,7 +133,7 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
             &string(&peer["addr"]),
             &join_version(&string(&peer["version"]), &string(&peer["commit"])),
             &peer["workRate"].to_string(),
-            &peer["owedBytes"].to_string(),
+            &peer["pendingBytes"].to_string(),
             hash.get(..12).unwrap_or(&hash),
             &escape_control(&string(&peer["zone"])),
         ]);
@@ -155,16 +152,6 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
         }
     }
     (text, cluster_status["problems"][0].is_null())
-}
-
-/// A node of an earlier release returns no list, and must not look healthy during an upgrade.
-fn with_problems(mut response: Value) -> Result<Value, CommandError> {
-    if response.is_object() && response["problems"].is_null() {
-        let status = serde_json::from_value(response.clone())
-            .map_err(|error| format!("the node's response is invalid: {error}"))?;
-        insert_problems(&mut response, list_cluster_problems(&status, false));
-    }
-    Ok(response)
 }
 
 /// Builds the cluster options from the flags. Returns `None` if clustering is disabled.
@@ -497,29 +484,22 @@ mod tests {
     fn status_lists_members_and_problems() {
         let peer = json!({
             "name": "a", "addr": "10.0.0.1:12345", "isSelf": true, "state": "participant",
-            "version": "0.1.0", "configuration": "0123456789abcdef", "owedBytes": 7,
+            "version": "0.3.0", "configuration": "0123456789abcdef", "pendingBytes": 7,
             "workRate": 4096,
         });
-        let mut cluster_status = json!({ "peers": [peer], "admitted": true, "missing": [] });
-        let (text, is_healthy) = format_members(&with_problems(cluster_status.clone()).unwrap());
+        let mut cluster_status = json!({ "peers": [peer], "problems": [] });
+        let (text, is_healthy) = format_members(&cluster_status);
         assert!(is_healthy, "{text}");
         assert!(
             text.contains("a *")
                 && text.contains(" CONFIGURATION\n")
                 && text.contains(" active ")
-                && text.contains(" 0123456789ab\n"),
+                && text.contains(" 7 0123456789ab\n"),
             "{text}"
         );
-        cluster_status["missing"] = json!(["b"]);
-        cluster_status["gossipFault"] = json!("the port is taken");
-        cluster_status["admitted"] = json!(false);
-        let (text, is_healthy) = format_members(&with_problems(cluster_status).unwrap());
+        cluster_status["problems"] = json!([{ "message": "unreachable members: b" }]);
+        let (text, is_healthy) = format_members(&cluster_status);
         assert!(!is_healthy);
-        assert!(
-            text.contains("unreachable members: b")
-                && text.contains("the port is taken")
-                && text.contains("wait-for-size"),
-            "{text}"
-        );
+        assert!(text.ends_with("\nunreachable members: b\n"), "{text}");
     }
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{HEAVY_MAX, Pins, Ring, RingLayout, ShardWorkload};
+use crate::{HEAVY_MAX, KeyCosts, Pins, Ring, RingLayout, ShardWorkload};
 
 const SIX: &str = "a1 a2 b1 b2 c1 c2";
 
@@ -33,7 +33,7 @@ fn balance(mut ring: Ring, keys: &[RingKey]) -> Ring {
             work.heavy.truncate(HEAVY_MAX);
         }
         let names = ring.members().iter().map(String::as_str);
-        let improved = Pins::improved(&ring, &names.zip(&work).collect());
+        let improved = Pins::improved(&ring, &names.zip(&work).collect(), &KeyCosts::new());
         match improved {
             Some(pins) => ring = ring.pinning(&pins),
             None => return ring,

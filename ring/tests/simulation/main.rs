@@ -9,7 +9,6 @@ mod network;
 mod nodes;
 mod restarts;
 mod scale;
-mod upgrade;
 
 /// Reads a test size from the environment. The defaults suit an unoptimised build.
 fn size_from_env<T: std::str::FromStr<Err: std::fmt::Debug>>(variable: &str, default: T) -> T {

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use chitchat::ChitchatMessage;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use ring::{EncodedMessage, MessageCodec, SAFE_DATAGRAM_BYTES_MAX, Socket, Transport};
+use ring::{SAFE_DATAGRAM_BYTES_MAX, Socket, Transport, decode_message, encode_message};
 use tokio::sync::mpsc;
 
 /// Bytes that encryption adds to a datagram.
@@ -32,8 +32,6 @@ pub(crate) struct LinkTable {
     pub(crate) loss: f64,
     pub(crate) lost_messages: u64,
     pub(crate) sent_bytes: usize,
-    /// Whether IP fragments are delivered.
-    pub(crate) passes_fragments: bool,
     /// Probability that a message is delivered twice.
     pub(crate) duplication: f64,
     pub(crate) delay_max: Duration,
@@ -42,22 +40,15 @@ pub(crate) struct LinkTable {
 
 /// A reassembled message.
 #[derive(Clone)]
-pub(crate) struct Packet {
-    pub(crate) from: SocketAddr,
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) datagrams: usize,
-}
-
-/// A bound address that sends and receives bytes.
-pub(crate) struct SimulatedEndpoint {
-    network: SimulatedNetwork,
-    address: SocketAddr,
-    inbox: mpsc::UnboundedReceiver<Packet>,
+struct Packet {
+    from: SocketAddr,
+    bytes: Vec<u8>,
 }
 
 struct SimulatedSocket {
-    endpoint: SimulatedEndpoint,
-    codec: MessageCodec,
+    network: SimulatedNetwork,
+    address: SocketAddr,
+    inbox: mpsc::UnboundedReceiver<Packet>,
 }
 
 impl SimulatedNetwork {
@@ -68,7 +59,6 @@ impl SimulatedNetwork {
             loss: 0.0,
             lost_messages: 0,
             sent_bytes: 0,
-            passes_fragments: false,
             duplication: 0.0,
             delay_max: DELAY_MAX,
             random: StdRng::seed_from_u64(seed),
@@ -78,16 +68,6 @@ impl SimulatedNetwork {
 
     pub(crate) fn with<T>(&self, action: impl FnOnce(&mut LinkTable) -> T) -> T {
         action(&mut self.0.lock())
-    }
-
-    pub(crate) fn bind(&self, address: SocketAddr) -> SimulatedEndpoint {
-        let (sender, inbox) = mpsc::unbounded_channel();
-        self.with(|links| links.inboxes.insert(address, sender));
-        SimulatedEndpoint {
-            network: self.clone(),
-            address,
-            inbox,
-        }
     }
 
     /// Blocks traffic in one direction.
@@ -108,24 +88,36 @@ impl SimulatedNetwork {
     }
 }
 
-impl SimulatedEndpoint {
-    pub(crate) fn send(&self, to: SocketAddr, message: EncodedMessage) {
-        let EncodedMessage { bytes, is_legacy } = message;
-        let frames = bytes
+#[async_trait]
+impl Transport for SimulatedNetwork {
+    async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
+        let (sender, inbox) = mpsc::unbounded_channel();
+        self.with(|links| links.inboxes.insert(address, sender));
+        Ok(Box::new(SimulatedSocket {
+            network: self.clone(),
+            address,
+            inbox,
+        }))
+    }
+}
+
+#[async_trait]
+impl Socket for SimulatedSocket {
+    async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        let bytes = encode_message(&message);
+        let datagrams = bytes
             .len()
             .div_ceil(SAFE_DATAGRAM_BYTES_MAX - OVERHEAD_BYTES);
         let packet = Packet {
             from: self.address,
             bytes,
-            datagrams: if is_legacy { 1 } else { frames },
         };
 
         self.network.with(|links| {
-            links.sent_bytes += packet.bytes.len() + packet.datagrams * OVERHEAD_BYTES;
-            let arrival = (1.0 - links.loss).powi(frames as i32);
-            let is_lost = !links.random.random_bool(arrival)
-                || links.blocked.contains(&(self.address, to))
-                || (frames > packet.datagrams && !links.passes_fragments);
+            links.sent_bytes += packet.bytes.len() + datagrams * OVERHEAD_BYTES;
+            let arrival = (1.0 - links.loss).powi(datagrams as i32);
+            let is_lost =
+                !links.random.random_bool(arrival) || links.blocked.contains(&(self.address, to));
             links.lost_messages += u64::from(is_lost);
             let Some(inbox) = links.inboxes.get(&to).filter(|_| !is_lost) else {
                 return;
@@ -142,39 +134,13 @@ impl SimulatedEndpoint {
                 });
             }
         });
-    }
-
-    pub(crate) async fn recv(&mut self) -> Packet {
-        match self.inbox.recv().await {
-            Some(packet) => packet,
-            None => std::future::pending().await,
-        }
-    }
-}
-
-#[async_trait]
-impl Transport for SimulatedNetwork {
-    async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        Ok(Box::new(SimulatedSocket {
-            endpoint: self.bind(address),
-            codec: MessageCodec::default(),
-        }))
-    }
-}
-
-#[async_trait]
-impl Socket for SimulatedSocket {
-    async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        self.endpoint.send(to, self.codec.encode(to, &message));
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-        loop {
-            let packet = self.endpoint.recv().await;
-            if let Some(message) = self.codec.decode(packet.from, packet.bytes)? {
-                return Ok((packet.from, message));
-            }
+        match self.inbox.recv().await {
+            Some(packet) => Ok((packet.from, decode_message(packet.bytes)?)),
+            None => std::future::pending().await,
         }
     }
 }

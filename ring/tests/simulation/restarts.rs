@@ -10,16 +10,43 @@ use std::{
 };
 
 use async_trait::async_trait;
-use chitchat::ChitchatMessage;
+use chitchat::{
+    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, FailureDetectorConfig,
+    spawn_chitchat,
+};
 use ring::{Pins, RingKey, Socket, Transport};
 use tokio::time::sleep;
 
 use crate::{
     network::SimulatedNetwork,
-    nodes::{CONVERGE_WITHIN, SimulatedNodes, address, join, name},
+    nodes::{CLUSTER, CONVERGE_WITHIN, SimulatedNodes, address, join, name},
     size_from_env,
-    upgrade::start_chitchat,
 };
+
+/// Starts a bare chitchat instance that presents itself as an active member.
+async fn start_chitchat(
+    transport: &dyn Transport,
+    number: u16,
+    generation: u64,
+    seeds: &[SocketAddr],
+) -> ChitchatHandle {
+    let interval = Duration::from_millis(500);
+    let hour = Duration::from_secs(3600);
+    let detector = FailureDetectorConfig::new(12.0, 1000, interval * 4, interval, hour);
+    let config = ChitchatConfig {
+        chitchat_id: ChitchatId::new(name(number), generation, address(number)),
+        cluster_id: CLUSTER.to_owned(),
+        gossip_interval: interval,
+        listen_addr: address(number),
+        seed_nodes: seeds.iter().map(ToString::to_string).collect(),
+        failure_detector_config: detector,
+        marked_for_deletion_grace_period: hour,
+        catchup_callback: None,
+        extra_liveness_predicate: None,
+    };
+    let values = vec![("state".to_owned(), "active".to_owned())];
+    spawn_chitchat(config, values, transport).await.unwrap()
+}
 
 /// Peers keep relaying the heartbeats of the killed process for a moment.
 #[tokio::test(start_paused = true)]

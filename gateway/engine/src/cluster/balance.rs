@@ -52,10 +52,7 @@ pub(super) async fn run(
         }
 
         // A key's cost does not depend on its owner, so spreading need not wait for a stable ring.
-        let costs = match routing.agreed() {
-            Some(_) => cluster.spreadable_costs().await,
-            None => KeyCosts::new(),
-        };
+        let costs = cluster.spreadable_costs().await;
         // The ring does not use the keys that are only being measured, so moving them has no effect.
         let no_costs = KeyCosts::new();
         let movable = if routing.is_settled() {
@@ -71,7 +68,7 @@ pub(super) async fn run(
             );
             cluster.pin(&pins).await;
         } else if stable_windows >= STABLE_WINDOWS
-            && let Some(pins) = view.improved_pins_with(movable)
+            && let Some(pins) = view.improved_pins(movable)
         {
             tracing::info!(
                 pinned = pins.len(),

@@ -1,16 +1,13 @@
 //! Orders records without an epoch by the time at which they were accepted.
 //!
-//! These are logs, data from outside a cluster and data from older versions. A record waits for data
+//! These are logs, and metrics that were queued outside a cluster. A record waits for data
 //! from before its *barrier*, the time from which its queue has held all data of its series: the last
 //! handover for a node's own record, and the start of the handoff for an inherited one. A node's own
 //! record also waits for all older data that the node has inherited.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
-use super::{QueueHead, epoch::BacklogScan};
-
-/// This keeps a report within the 4 KiB that members accept.
-const LEGACY_GROUPS_MAX: usize = 40;
+use super::QueueHead;
 
 /// The file in the storage directory with the times of handovers.
 pub(super) const HANDOVERS_FILE: &str = "cluster-handovers";
@@ -91,38 +88,6 @@ impl ClockPosition {
         let lacks_epoch = self.barrier.is_some() || head.writer == 0;
         self.follows_peer(head)
             || lacks_epoch && !self.is_inherited && head.accepted < self.accepted
-    }
-}
-
-/// The backlogs of a node, as versions without epochs gossip them. Times are Unix milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ClockReport {
-    /// The start of a handover in progress.
-    pub(super) changing_since: Option<u64>,
-    /// When the oldest record of each group of queues was accepted.
-    pub(super) groups: BTreeMap<u32, u64>,
-}
-
-impl ClockReport {
-    pub(super) fn set_backlogs(&mut self, scan: &BacklogScan) {
-        self.groups.clear();
-        for (scopes, _, head) in &scan.queues {
-            if self.groups.len() < LEGACY_GROUPS_MAX {
-                let oldest = self
-                    .groups
-                    .entry(scopes.legacy_group)
-                    .or_insert(head.accepted);
-                *oldest = head.accepted.min(*oldest);
-            }
-        }
-    }
-
-    pub(super) fn to_heads(&self) -> Vec<QueueHead> {
-        self.groups
-            .iter()
-            .map(|(group, oldest)| QueueHead::unstamped(*group, *oldest))
-            .chain(self.changing_since.map(QueueHead::open_epoch))
-            .collect()
     }
 }
 

@@ -292,7 +292,6 @@ impl HandoverTask {
         if self.deadline.is_none() {
             let now = unix_milliseconds((self.node.clock)());
             self.deadline = Some(Instant::now() + scale_timeout(AGREEMENT_TIMEOUT));
-            self.report.clock.changing_since = Some(now);
             self.report.next_epoch = now.max(self.report.epoch.saturating_add(1));
         }
     }
@@ -317,7 +316,8 @@ impl HandoverTask {
 
     /// Returns whether this node must rejoin.
     fn update_roster(&mut self, view: &View, peers: &[HandoverReport]) -> bool {
-        let reports: Vec<_> = peers.iter().map(|peer| peer.quorum).collect();
+        let reports = peers.iter().map(|peer| peer.quorum.unwrap_or_default());
+        let reports: Vec<_> = reports.collect();
 
         let mut roster = self.node.roster.lock();
         let must_rejoin = roster.update(view, &reports);
@@ -401,9 +401,7 @@ impl HandoverTask {
     /// Starts the next epoch.
     fn complete(&mut self, me: &str) {
         let now = (self.node.clock)();
-        let epoch = self
-            .peers
-            .next_epoch(self.current.fingerprint(), unix_milliseconds(now));
+        let epoch = self.peers.next_epoch(self.current.fingerprint());
         let epoch = epoch.max(self.report.next_epoch);
         self.set_epoch(epoch);
         if self.node.roster.lock().quorum() >= Quorum::Tie {
@@ -424,7 +422,6 @@ impl HandoverTask {
         });
         self.previous_ring = self.current.ring().cloned();
         self.deadline = None;
-        self.report.clock.changing_since = None;
     }
 
     /// Lets metrics be routed by the current ring. A handover also ends without an agreement, so the
@@ -461,7 +458,6 @@ impl HandoverTask {
         self.report
             .heads
             .extend(scan.open_epoch.map(QueueHead::open_epoch));
-        self.report.clock.set_backlogs(scan);
         self.report.awaited = self.peers.absent_epochs();
         self.report.set_awaited_names(self.peers.absent_names());
         self.report.replaced = self.peers.replaced_epochs();

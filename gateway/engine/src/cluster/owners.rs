@@ -187,7 +187,7 @@ mod tests {
             layout("a", None, "0"),
             layout("ab", None, "1\n0000000000000001, b"),
             layout("ab", Some("east"), "0"),
-            same.with_routing_keys(Some([("receiver".to_owned(), Vec::new())].into())),
+            same.with_routing_keys([("receiver".to_owned(), Vec::new())].into()),
         ] {
             assert!(!owners.is_current(&other, true));
             let other = OwnershipSnapshot::member("a".to_owned(), Ring::from_layout(other), true);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn fingerprint_without_zones_matches_that_of_older_versions() {
+    fn fingerprint_is_the_same_in_every_version() {
         let expected = xxh64(b"b", xxh64(b"a", xxh64(b"0", 0)));
         assert_eq!(
             member_snapshot("a", &["a", "b"], true).fingerprint(),

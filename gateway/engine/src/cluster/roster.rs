@@ -51,7 +51,7 @@ impl Quorum {
 }
 
 /// What a member gossips about its roster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct QuorumReport {
     pub(super) quorum: Quorum,
     pub(super) unreachable_voters: u64,
@@ -198,14 +198,14 @@ impl Roster {
         }
     }
 
-    /// Applies a view and the reports of the running peers, which older versions lack.
+    /// Applies a view and the reports of the running peers.
     ///
     /// Returns whether this node must rejoin, because other members may have owned its keys.
-    pub(super) fn update(&mut self, view: &View, peers: &[Option<QuorumReport>]) -> bool {
+    pub(super) fn update(&mut self, view: &View, peers: &[QuorumReport]) -> bool {
         let before = self.quorum();
         let has_reconnected = self.observe(view);
         if self.borrowed_quorum.is_some() {
-            self.try_join(view, peers);
+            self.try_join(peers);
         } else {
             self.retire_missing(view, peers);
         }
@@ -352,30 +352,21 @@ impl Roster {
         has_reconnected
     }
 
-    fn try_join(&mut self, view: &View, peers: &[Option<QuorumReport>]) {
-        // The oldest versions publish neither a report nor a condition.
-        let has_older_peer = peers.contains(&None)
-            || view
-                .active()
-                .any(|member| view.condition(&member.name).is_none());
-        let quorums = peers.iter().flatten().map(|peer| peer.quorum);
+    fn try_join(&mut self, peers: &[QuorumReport]) {
+        let quorums = peers.iter().map(|peer| peer.quorum);
         let best = quorums.max().unwrap_or(Quorum::Unjoined);
 
         let listed = self.listing.others + self.listing.failed_lookups + 1;
         let can_found_cluster = self.listing.is_only_self()
             || !peers.is_empty() && Quorum::from_counts(peers.len() + 1, listed) >= Quorum::Tie;
-        let has_joined = has_older_peer
-            || best == Quorum::Majority
-            || best == Quorum::Unjoined && can_found_cluster;
+        let has_joined = best == Quorum::Majority || best == Quorum::Unjoined && can_found_cluster;
         self.borrowed_quorum = (!has_joined).then_some(best);
     }
 
     /// Ends the votes of the members without which a majority has continued.
-    fn retire_missing(&mut self, view: &View, peers: &[Option<QuorumReport>]) {
+    fn retire_missing(&mut self, view: &View, peers: &[QuorumReport]) {
         let live_members = checksum_members(view);
-        let is_agreed = peers
-            .iter()
-            .all(|peer| peer.is_some_and(|report| report.live_members == live_members));
+        let is_agreed = peers.iter().all(|peer| peer.live_members == live_members);
         // The report of a peer that has fallen silent may be from before a partition.
         let is_silent = |entry: &RosterEntry| {
             entry.votes() && entry.absent_since.is_none() && !entry.is_in_contact
@@ -385,7 +376,7 @@ impl Roster {
         }
 
         let is_majority = self.quorum() == Quorum::Majority;
-        let follows_peer = peers.iter().flatten().any(|peer| {
+        let follows_peer = peers.iter().any(|peer| {
             peer.quorum == Quorum::Majority && (peer.unreachable_voters == 0 || !is_majority)
         });
         let wait = if follows_peer || is_majority && self.present_voters() >= VOTERS_MIN {

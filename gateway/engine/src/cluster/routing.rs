@@ -3,8 +3,7 @@
 //! The agreed keys are part of the ring, so a change of key is a change of ownership with its own
 //! epoch. Each member gossips the keys that its configuration wants, and those that it has agreed to.
 //!
-//! - While a member runs a release without this agreement, all use the released keys.
-//! - Otherwise the oldest member that has agreed to a receiver's key decides, and the others follow.
+//! - The oldest member that has agreed to a receiver's key decides, and the others follow.
 //!   It keeps the key until all members that have the receiver want the same new one.
 //! - A key by target must also have been measured, so that heavy targets start spread.
 
@@ -27,15 +26,8 @@ const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
 pub struct WantedKey {
     /// The parts of the key. Only the receiver interprets them.
     pub names: Vec<String>,
-    /// Whether `names` are labels that identify a target. Earlier releases ignore those, and route
-    /// as if there were none.
+    /// Whether `names` are labels that identify a target.
     pub is_by_target: bool,
-}
-
-impl WantedKey {
-    fn released(&self) -> &[String] {
-        if self.is_by_target { &[] } else { &self.names }
-    }
 }
 
 /// The report that a member gossips. All maps are by component ID.
@@ -52,7 +44,6 @@ struct RoutingReport {
 pub(super) struct RoutingReports {
     /// With the members' names, oldest first.
     reports: Vec<(String, RoutingReport)>,
-    has_earlier_release: bool,
     balancer: Option<String>,
 }
 
@@ -66,23 +57,21 @@ impl RoutingReports {
         });
         Self {
             reports: reports.collect(),
-            has_earlier_release: view.members_without_routing().next().is_some(),
             balancer: view.active().next().map(|member| member.name.clone()),
         }
     }
 
-    /// The keys for the ring, or `None` while the released ones apply.
-    pub(super) fn agreed(&self) -> Option<RoutingKeys> {
+    /// The keys for the ring.
+    pub(super) fn agreed(&self) -> RoutingKeys {
         // Later entries replace earlier ones, so the oldest member comes last.
         let reports = self.reports.iter().rev();
         let keys = reports.flat_map(|(_, report)| report.agreed.clone());
-        (!self.has_earlier_release).then(|| keys.collect())
+        keys.collect()
     }
 
     /// The keys that all members want, and that differ from the agreed ones.
     pub(super) fn pending(&self) -> RoutingKeys {
-        let changes = self.agreed().into_iter().flatten();
-        let changes = changes.filter_map(|(component, agreed)| {
+        let changes = self.agreed().into_iter().filter_map(|(component, agreed)| {
             let wanted = self.unanimous(&component)?;
             (wanted.names != agreed).then(|| (component, wanted.names.clone()))
         });
@@ -91,7 +80,7 @@ impl RoutingReports {
 
     /// Whether every member wants the agreed keys, and so measures no others.
     pub(super) fn is_settled(&self) -> bool {
-        let agreed = self.agreed().unwrap_or_default();
+        let agreed = self.agreed();
         let mut wanted = self.reports.iter().flat_map(|(_, it)| &it.wanted);
         wanted.all(|(component, key)| agreed.get(component) == Some(&key.names))
     }
@@ -117,10 +106,6 @@ impl RoutingReports {
     /// The key that the member `me` agrees to for a receiver that some member has.
     fn choose<'a>(&'a self, me: &str, component: &'a str) -> Option<&'a [String]> {
         let first_wanted = self.wanted(component).next()?;
-        if self.has_earlier_release {
-            return Some(first_wanted.released());
-        }
-
         let mut reports = self.reports.iter();
         let oldest = reports.find_map(|(name, it)| Some((name, it.agreed.get(component)?)));
         // A new receiver has no load to measure.
@@ -256,7 +241,6 @@ mod tests {
         fn of(wanted: &[&str]) -> Self {
             let mut reports = Self {
                 reports: Vec::new(),
-                has_earlier_release: false,
                 balancer: Some("a".to_owned()),
             };
             for (name, wanted) in ["a", "b", "c"].into_iter().zip(wanted) {
@@ -292,7 +276,7 @@ mod tests {
             }
             let first = &self.reports[0].1.agreed;
             assert!(self.reports.iter().all(|(_, it)| it.agreed == *first));
-            Some(self.agreed()?.get(RECEIVER)?.concat())
+            Some(self.agreed().get(RECEIVER)?.concat())
         }
     }
 
@@ -325,25 +309,15 @@ mod tests {
         let mut cluster = RoutingReports::of(&["target", "target", "-"]);
         assert_eq!(cluster.settle().unwrap(), "target");
 
-        cluster.has_earlier_release = true;
-        assert_eq!(cluster.settle(), None);
-        assert!(cluster.pending().is_empty());
-
-        cluster.has_earlier_release = false;
-        assert_eq!(cluster.settle().unwrap(), "");
+        let mut cluster = RoutingReports::of(&["series", "series", "-"]);
+        assert_eq!(cluster.settle().unwrap(), "series");
+        cluster.reload("a", "target");
+        cluster.reload("b", "target");
+        assert_eq!(cluster.settle().unwrap(), "series");
         cluster.report("b").measured = cluster.pending();
-        assert_eq!(cluster.settle().unwrap(), "");
+        assert_eq!(cluster.settle().unwrap(), "series");
         cluster.report("a").measured = cluster.pending();
         assert_eq!(cluster.settle().unwrap(), "target");
         assert!(cluster.pending().is_empty());
-    }
-
-    #[test]
-    fn upgrade_keeps_the_configured_key_of_an_otlp_receiver() {
-        let mut cluster = RoutingReports::of(&["service", "service"]);
-        cluster.has_earlier_release = true;
-        cluster.settle();
-        cluster.has_earlier_release = false;
-        assert_eq!(cluster.agreed().unwrap()[RECEIVER], ["service"]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ring::{Health, Member, RoutingKeys, State, View};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{
     Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
@@ -37,8 +37,6 @@ pub struct PeerStatus {
     pub configuration: String,
     /// Bytes queued for destinations.
     pub pending_bytes: u64,
-    /// Same as `pending_bytes`, for existing scripts.
-    pub owed_bytes: u64,
     /// Percentage of its memory budget in use.
     pub memory_percent: u8,
     /// Throughput of its shard in bytes per second.
@@ -46,15 +44,14 @@ pub struct PeerStatus {
 }
 
 /// The cluster's status from one node's point of view.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
     /// Whether clustered components are running (`--cluster.wait-for-size`).
     pub admitted: bool,
     /// The part of the cluster that this node is in contact with.
-    #[serde(skip_deserializing)]
     pub quorum: Quorum,
     /// The cause, effect and remedy, unless that is a majority.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,7 +79,7 @@ pub struct ClusterStatus {
     pub pinned: usize,
     /// Number of those that are spread over all members.
     pub spread: usize,
-    /// The agreed routing key of each receiver. It is empty while a member runs an earlier release.
+    /// The agreed routing key of each receiver.
     pub routing_keys: RoutingKeys,
     /// The keys that all members want, and that apply once their load has been measured.
     pub pending_routing_keys: RoutingKeys,
@@ -93,10 +90,9 @@ pub struct ClusterStatus {
     /// By how many seconds the clocks of members are ahead of this node's, if they differ.
     pub clock_skew_seconds: BTreeMap<String, i64>,
     /// The availability zones, if any member has one.
-    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub zones: Option<ZoneStatus>,
     /// The live members.
-    #[serde(skip_deserializing)]
     pub peers: Vec<PeerStatus>,
 }
 
@@ -114,7 +110,6 @@ impl PeerStatus {
             commit: commit.to_owned(),
             configuration: member.configuration.clone(),
             pending_bytes: member.load.owed_bytes,
-            owed_bytes: member.load.owed_bytes,
             memory_percent: member.load.memory_percent,
             work_rate: member.work.rate,
         }
@@ -155,7 +150,7 @@ impl ClusterStatus {
         let routing = RoutingReports::read(view);
         Self {
             spread: view.pins().spread_keys().count(),
-            routing_keys: routing.agreed().unwrap_or_default(),
+            routing_keys: routing.agreed(),
             pending_routing_keys: routing.pending(),
             cluster: cluster.to_owned(),
             admitted: admission.admits(),

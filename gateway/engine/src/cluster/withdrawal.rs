@@ -1,7 +1,7 @@
 //! Takes this node out of the ring while it cannot serve its keys.
 //!
 //! Each member gossips its [condition](MemberCondition), and decides only about itself. A withdrawn
-//! member has the state `joining`, so nodes of all versions compute the same owners. It keeps
+//! member has the state `joining`, which owns no keys. It keeps
 //! forwarding requests and delivering its backlog.
 //!
 //! A member that receives no packets cannot withdraw, although its heartbeats still arrive. The

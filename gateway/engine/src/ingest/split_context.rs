@@ -9,8 +9,8 @@ use crate::{batch::Tenant, cluster::Workload};
 pub struct SplitContext<'a> {
     /// The ring whose owners are wanted.
     pub ring: &'a Ring,
-    /// The names of the agreed [routing key](crate::cluster::WantedKey), or `None` while the
-    /// released one applies.
+    /// The names of the agreed [routing key](crate::cluster::WantedKey), or `None` if the ring
+    /// has none for the receiver.
     pub routing_key: Option<&'a [String]>,
     /// The tenant of the data.
     pub tenant: &'a Tenant,
@@ -21,7 +21,7 @@ pub struct SplitContext<'a> {
 }
 
 impl<'a> SplitContext<'a> {
-    /// The context for the released routing key, in which no load is recorded.
+    /// A context without a routing key, in which no load is recorded.
     pub fn new(ring: &'a Ring, tenant: &'a Tenant) -> Self {
         static UNCOUNTED: Workload = Workload::uncounted();
         Self {

@@ -94,7 +94,7 @@ fn member_row(peer: PeerStatus) -> MemberRow {
         state: peer.state.to_owned(),
         version: join_version(&peer.version, &peer.commit),
         configuration: peer.configuration,
-        owed: peer.owed_bytes,
+        owed: peer.pending_bytes,
         memory: peer.memory_percent,
         rate: peer.work_rate,
     }

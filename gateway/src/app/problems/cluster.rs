@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns the problems, worst first. A node that `is_starting` may not have found its peers yet.
-pub fn list_cluster_problems(status: &ClusterStatus, is_starting: bool) -> Vec<NodeProblem> {
+pub(super) fn list_cluster_problems(status: &ClusterStatus, is_starting: bool) -> Vec<NodeProblem> {
     use ProblemSeverity::{Starting, Unhealthy, Warning};
 
     let mut problems = Vec::new();

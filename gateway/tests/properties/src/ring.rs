@@ -1,9 +1,9 @@
 //! Properties of the `ring` crate.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::LazyLock, time::Duration};
+use std::{collections::BTreeSet, sync::LazyLock, time::Duration};
 
 use chitchat::ChitchatMessage;
-use ring::{DatagramRejection, Decryptor, Encryptor, Key, KeyRing, MessageCodec};
+use ring::{DatagramRejection, Decryptor, Encryptor, Key, KeyRing, decode_message, encode_message};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -73,16 +73,13 @@ pub fn check_gossip_packets(input: &[u8]) -> u64 {
 
 /// A pruned digest survives a round trip.
 pub fn check_gossip_messages(input: &[u8]) -> u64 {
-    let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-    let mut codec = MessageCodec::default();
-    let Ok(Some(message)) = codec.decode(peer, input.to_vec()) else {
+    let Ok(message) = decode_message(input.to_vec()) else {
         return 0;
     };
 
     // The other types have deltas, which chitchat can only encode if it compressed them itself.
     if matches!(message, ChitchatMessage::Syn { .. }) {
-        let encoded = codec.encode(peer, &message);
-        assert_eq!(codec.decode(peer, encoded.bytes).ok(), Some(Some(message)));
+        assert_eq!(decode_message(encode_message(&message)).ok(), Some(message));
     }
     1
 }

@@ -7,8 +7,9 @@ use xxhash_rust::xxh64::xxh64;
 use super::{OrderStamp, unix_milliseconds};
 use crate::batch::{QueueKey, QueueLocation, Signal, exporter_type};
 
-/// Versions without epochs report the tenants of a destination in this many groups.
-const LEGACY_GROUPS: u64 = 16;
+/// The seed of [`QueueScopes::destination`]. Members compare scopes, so with another seed they would
+/// not wait for each other's summarised backlogs during an upgrade.
+const DESTINATION_SEED: u64 = 16;
 
 /// The prefix of the WAL counters that hold the hash of each destination's block.
 pub(crate) const BLOCK_HASH: &str = "destination-block/";
@@ -20,7 +21,6 @@ pub(crate) struct QueueScopes {
     pub(crate) tenant: u32,
     /// All queues of its destination.
     pub(crate) destination: u32,
-    pub(crate) legacy_group: u32,
 }
 
 impl QueueScopes {
@@ -42,8 +42,7 @@ impl QueueScopes {
         let hash_destination = |seed| xxh64(destination.as_bytes(), seed) as u32;
         (key.signal == signal).then(|| Self {
             tenant: hash_destination(tenant_hash),
-            destination: hash_destination(LEGACY_GROUPS),
-            legacy_group: hash_destination(tenant_hash % LEGACY_GROUPS),
+            destination: hash_destination(DESTINATION_SEED),
         })
     }
 
@@ -60,7 +59,7 @@ impl QueueScopes {
     }
 
     pub(crate) fn contains(self, scope: u32) -> bool {
-        [Self::ALL, self.tenant, self.destination, self.legacy_group].contains(&scope)
+        [Self::ALL, self.tenant, self.destination].contains(&scope)
     }
 }
 
@@ -187,5 +186,16 @@ mod tests {
         assert!(red.contains(blue.destination) && !red.contains(blue.tenant));
         assert!(!red.contains(scopes("b/metrics/red").unwrap().destination));
         assert_eq!(scopes("a/logs/red"), None);
+    }
+
+    #[test]
+    fn scopes_are_the_same_in_every_version() {
+        let hash = |seed| xxh64(b"otelcol.exporter.otlp.a", seed) as u32;
+        let expected = QueueScopes {
+            tenant: hash(xxh64(b"red", 0)),
+            destination: hash(16),
+        };
+        let scopes = QueueScopes::from_name("otelcol.exporter.otlp.a/metrics/red");
+        assert_eq!(scopes, Some(expected));
     }
 }

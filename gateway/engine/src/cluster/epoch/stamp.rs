@@ -7,7 +7,7 @@ use xxhash_rust::xxh64::xxh64;
 /// Stored in the attributes of a record. Fields may be added, but never changed or removed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct OrderStamp {
-    /// The node that accepted the record, or 0 if it was not in a cluster with epochs.
+    /// The node that accepted the record, or 0 if it was not in a cluster.
     #[prost(fixed32, tag = "1")]
     pub(crate) writer: u32,
     #[prost(uint64, tag = "2")]

@@ -255,7 +255,7 @@ mod tests {
                 RoutingKeys::from([(String::from(id), vec![String::from(name)])])
             });
             let layout = Ring::new(["a", "b"].map(String::from)).layout().clone();
-            let ring = Ring::from_layout(layout.with_routing_keys(keys));
+            let ring = Ring::from_layout(layout.with_routing_keys(keys.unwrap_or_default()));
             tenure.record_handover("a", None, &ring, now, at(now));
             assert_eq!(
                 tenure.receiver_takeover("otlp").key_changed_at,

@@ -144,10 +144,9 @@ impl PeerReports {
     }
 
     /// The lowest epoch that is higher than all in which a member has routed by another ring.
-    pub(super) fn next_epoch(&self, ring: u64, now: u64) -> u64 {
+    pub(super) fn next_epoch(&self, ring: u64) -> u64 {
         let lower_bounds = self.members.values().filter_map(|known| {
             Some(match known.running_report() {
-                Some(report) if report.epoch == 0 => now,
                 Some(report) if report.agrees_on(ring) => report.next_epoch,
                 _ => known.report.as_ref()?.next_epoch.saturating_add(1),
             })

@@ -3,8 +3,7 @@
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
 use crate::cluster::{
-    LogHead, OrderStamp, QueueHead, Quorum, clock_order::ClockReport, epoch::LogBacklogs,
-    roster::QuorumReport,
+    LogHead, OrderStamp, QueueHead, Quorum, epoch::LogBacklogs, roster::QuorumReport,
 };
 
 /// This keeps a report within the 4 KiB that members accept.
@@ -16,15 +15,14 @@ const REPORT_BYTES_MAX: usize = 4096;
 /// The length of a log head in a report. Either its epoch or its time of acceptance is 0.
 const LOG_HEAD_BYTES_MAX: usize = " logs=ffffffff,fffffffffff,0,ffffffff,ffffffff".len();
 
-/// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
-/// hexadecimal, with `-` for an absent value.
+/// The state of one node. As text: `RING - NAME=VALUE...`, in hexadecimal, with `-` for no ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HandoverReport {
     /// The fingerprint of the only ring by which it may route metrics, or `None` if it routes none.
     pub(super) ring: Option<u64>,
     /// The highest [stall](super::stall) count that it has seen.
     pub(super) stalls: u64,
-    /// Its current epoch, or 0 for a version without epochs.
+    /// Its current epoch.
     pub(super) epoch: u64,
     /// The lowest epoch that a handover in progress may start; otherwise the current one.
     pub(super) next_epoch: u64,
@@ -38,13 +36,12 @@ pub(super) struct HandoverReport {
     /// The names of some of those members, for nodes that have never seen them.
     pub(super) awaited_names: Vec<String>,
     /// Whether it is running, has no backlog of metrics and gets no errors from their backends.
-    /// Older versions never report this.
     pub(super) is_caught_up: bool,
     /// The last epoch in which it routed without each member that has been absent, by writer ID.
+    /// A member that has detected no stall or partition learns from this that it must rejoin.
     pub(super) replaced: BTreeMap<u32, u64>,
-    /// `None` for a version without a roster.
+    /// `None` before the first round of its handover task.
     pub(super) quorum: Option<QuorumReport>,
-    pub(super) clock: ClockReport,
 }
 
 impl HandoverReport {
@@ -81,18 +78,19 @@ impl HandoverReport {
         let parse_entry =
             |(key, value)| Some((u32::from_str_radix(key, 16).ok()?, parse_number(value)?));
 
-        match word.split_once('=') {
-            Some(("stalls", value)) => self.stalls = parse_number(value)?,
-            Some(("epoch", value)) => self.epoch = parse_number(value)?,
-            Some(("next", value)) => self.next_epoch = parse_number(value)?,
-            Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
-            Some(("logs", value)) => self.log_heads.push(LogHead::parse(value)?),
-            Some(("await_logs", value)) => self.absent_logs = parse_number(value)?.try_into().ok(),
-            Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
-            Some(("absent", name)) => self.awaited_names.push(name.to_owned()),
-            Some(("caught_up", value)) => self.is_caught_up = value == "1",
-            Some(("back", value)) => self.replaced.extend(parse_entry(value.split_once(',')?)),
-            Some(("quorum", value)) => {
+        let (name, value) = word.split_once('=')?;
+        match name {
+            "stalls" => self.stalls = parse_number(value)?,
+            "epoch" => self.epoch = parse_number(value)?,
+            "next" => self.next_epoch = parse_number(value)?,
+            "head" => self.heads.push(QueueHead::parse(value)?),
+            "logs" => self.log_heads.push(LogHead::parse(value)?),
+            "await_logs" => self.absent_logs = parse_number(value)?.try_into().ok(),
+            "await" => self.awaited.extend(parse_entry(value.split_once(',')?)),
+            "absent" => self.awaited_names.push(value.to_owned()),
+            "caught_up" => self.is_caught_up = value == "1",
+            "back" => self.replaced.extend(parse_entry(value.split_once(',')?)),
+            "quorum" => {
                 let mut numbers = value.split(',').map(parse_number);
                 self.quorum = Some(QuorumReport {
                     quorum: Quorum::from_number(numbers.next()??)?,
@@ -100,8 +98,7 @@ impl HandoverReport {
                     live_members: numbers.next()??,
                 });
             }
-            Some(_) => {}
-            None => self.clock.groups.extend(parse_entry(word.split_once(':')?)),
+            _ => {}
         }
         Some(())
     }
@@ -109,17 +106,12 @@ impl HandoverReport {
 
 impl fmt::Display for HandoverReport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let optional =
-            |value: Option<u64>| value.map_or("-".to_owned(), |number| format!("{number:x}"));
-        write!(
-            formatter,
-            "{} {}",
-            optional(self.ring),
-            optional(self.clock.changing_since)
-        )?;
-        for (group, oldest) in &self.clock.groups {
-            write!(formatter, " {group:x}:{oldest:x}")?;
+        match self.ring {
+            Some(ring) => write!(formatter, "{ring:x}")?,
+            None => write!(formatter, "-")?,
         }
+        // A 0.3.0 node ignores a report, and so its backlogs, unless the second word is `-` or a number.
+        write!(formatter, " -")?;
 
         write!(
             formatter,
@@ -155,35 +147,26 @@ impl fmt::Display for HandoverReport {
                 report.unreachable_voters, report.live_members
             )?;
         }
-        // After a reconnection, older versions delay their handover until this reaches their epoch.
-        write!(formatter, " reclaimed={:x}", u64::MAX)
+        Ok(())
     }
 }
 
 impl FromStr for HandoverReport {
     type Err = ParseIntError;
 
-    /// Ignores words that a newer version may have added.
+    /// Ignores unknown words, which other versions may write.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut words = text.split(' ');
-        let mut optional = || match words.next().unwrap_or_default() {
-            "-" => Ok(None),
-            word => u64::from_str_radix(word, 16).map(Some),
+        let ring = match words.next().unwrap_or_default() {
+            "-" => None,
+            word => Some(u64::from_str_radix(word, 16)?),
         };
         let mut report = Self {
-            ring: optional()?,
-            clock: ClockReport {
-                changing_since: optional()?,
-                groups: BTreeMap::new(),
-            },
+            ring,
             ..Self::default()
         };
         for word in words {
             report.read_word(word);
-        }
-
-        if report.epoch == 0 {
-            report.heads = report.clock.to_heads();
         }
         Ok(report)
     }
@@ -198,14 +181,15 @@ mod tests {
     };
 
     #[test]
-    fn report_without_epochs_is_read() {
-        let report: HandoverReport = "ab 10 future 1:7 stalls=1f".parse().unwrap();
+    fn report_of_0_3_0_is_read_and_written_in_a_form_that_it_parses() {
+        let words = "stalls=1f epoch=9 next=a head=8,7,1,2,0,0,0 back=5,6 quorum=3,0,c";
+        let text = format!("ab 10 1:7 {words} reclaimed=ffffffffffffffff");
+        let report: HandoverReport = text.parse().unwrap();
         assert!(report.agrees_on(0xab) && !report.agrees_on(0xcd));
-        assert_eq!(report.stalls, 0x1f);
-        assert_eq!(
-            report.heads,
-            [QueueHead::unstamped(1, 7), QueueHead::open_epoch(0x10)]
-        );
+        assert_eq!(report.to_string(), format!("ab - {words}"));
+
+        let stopped = HandoverReport::default().to_string();
+        assert_eq!(stopped, "- - stalls=0 epoch=0 next=0");
         "".parse::<HandoverReport>().unwrap_err();
     }
 
@@ -245,12 +229,7 @@ mod tests {
                 unreachable_voters: 150,
                 live_members: 1 << 40,
             }),
-            clock: ClockReport {
-                changing_since: Some(EPOCH),
-                groups: BTreeMap::new(),
-            },
         };
-        report.clock.set_backlogs(&scan);
         report.set_awaited_names(std::iter::repeat_n(&"n".repeat(42), 8));
 
         let text = report.to_string();

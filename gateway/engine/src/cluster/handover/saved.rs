@@ -18,7 +18,7 @@ pub(in crate::cluster) struct SavedEpoch {
     pub(super) epoch: u64,
     /// The other members that may have undelivered samples or logs.
     pub(super) members: Vec<String>,
-    /// `None` on an empty disk, and in the files of older versions.
+    /// `None` on an empty disk, and in a file that lists only `members`.
     pub(super) roster: Option<SavedRoster>,
 }
 

@@ -85,7 +85,7 @@ async fn starting_node_waits_for_the_report_of_a_joining_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn starting_node_does_not_wait_for_a_version_without_handovers() {
+async fn starting_node_does_not_wait_for_an_active_member_without_a_report() {
     let waited = first_handover_duration(State::Active).await;
     assert_eq!(waited, Duration::ZERO);
 }
@@ -243,7 +243,7 @@ async fn keys_count_as_moved_once_a_peer_reports_having_replaced_this_node() {
 
 #[tokio::test(start_paused = true)]
 async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up() {
-    const OLDER_VERSION: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0";
+    const BEHIND: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0";
     const CAUGHT_UP: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0 caught_up=1";
 
     for (words, outage, expected) in [
@@ -251,7 +251,7 @@ async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up()
         (CAUGHT_UP, 15..17, 30),
         (CAUGHT_UP, 50..70, 30),
         (CAUGHT_UP, 15..25, 120),
-        (OLDER_VERSION, 0..0, 120),
+        (BEHIND, 0..0, 120),
     ] {
         let node = HandoverFixture::start().await;
         let third = join_cluster("c", 3, &node.transport).await;
@@ -286,7 +286,7 @@ async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up()
     }
 }
 
-/// Versions without a roster depend on this word after a stall.
+/// A member that has detected no stall depends on this word to rejoin.
 #[tokio::test(start_paused = true)]
 async fn report_names_the_epoch_in_which_a_member_was_replaced() {
     let node = HandoverFixture::start().await;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ring::{State, View};
 use serde::{Deserialize, Serialize};
 
-/// A member of a version that publishes no condition counts as healthy.
+/// A member whose condition has not arrived counts as healthy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::cluster) struct MemberCondition {
@@ -79,16 +79,8 @@ pub(in crate::cluster) fn is_withdrawn(view: &View, member: &str) -> bool {
         && MemberCondition::read(view, member).withdrawal.is_some()
 }
 
-/// The active members that at least half of the others cannot reach. They own no keys. There are none
-/// while a member runs a version that would not agree.
+/// The active members that at least half of the others cannot reach. They own no keys.
 pub(in crate::cluster) fn evicted_members(view: &View) -> Vec<&str> {
-    if view
-        .active()
-        .any(|member| view.condition(&member.name).is_none())
-    {
-        return Vec::new();
-    }
-
     let members = view
         .members()
         .filter(|member| member.state == State::Active || is_withdrawn(view, &member.name));

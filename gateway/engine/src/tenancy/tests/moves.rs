@@ -21,7 +21,7 @@ struct Member {
     tenants: TenantRegistry,
     moves: SeriesMoves,
     report: String,
-    /// Members of 0.2.0 keep counting the streams that have moved away.
+    /// If not, the member keeps counting the streams that have moved away.
     reassigns: bool,
 }
 
