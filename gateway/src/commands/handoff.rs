@@ -23,11 +23,10 @@ const ADOPT_PATH: &str = "/api/v0/wal/adopt";
 
 pub(super) fn decommission(options: &DecommissionOptions) -> Result<(), CommandError> {
     let milliseconds = options.timeout.as_millis();
-    let mut path = format!("/api/v0/cluster/decommission?timeout={milliseconds}ms");
-    // A node of an earlier release refuses an unknown parameter.
-    if options.unless_restarting {
-        path.push_str("&unless_restarting=true");
-    }
+    let path = format!(
+        "/api/v0/cluster/decommission?timeout={milliseconds}ms&unless_restarting={}",
+        options.unless_restarting
+    );
     let admin = AdminClient::new(&options.node)?.without_timeout();
     let (status, body) = block_on(admin.post_bytes(&path, Bytes::new()))?;
     let summary: HandoffSummary =

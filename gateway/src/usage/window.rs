@@ -25,8 +25,7 @@ pub struct GroupTotals {
     pub bytes: f64,
     /// The distinct values of a label, or the distinct series of a metric.
     pub values: DistinctCount,
-    /// The series that aggregation would save, for a Prometheus metric. Older peers omit it.
-    #[serde(default)]
+    /// The series that aggregation would save, for a Prometheus metric.
     pub savings: LabelSavings,
 }
 

@@ -61,9 +61,7 @@ pub(super) fn sum_nodes(
         .extend(silent.map(|name| HealthProblem {
             state: DisplayState::Bad,
             component: None,
-            message: format!(
-                "{name} is unreachable, or runs a version that cannot report its totals"
-            ),
+            message: format!("{name} is unreachable, or did not report its totals"),
             since: None,
         }));
     total

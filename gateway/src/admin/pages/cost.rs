@@ -50,8 +50,6 @@ pub(in crate::admin) struct NodeCost {
     rows: Vec<(TableKind, RowKey, GroupTotals)>,
     /// The number of rows of each table before truncation.
     lengths: BTreeMap<TableKind, usize>,
-    /// Older members do not report it.
-    #[serde(default)]
     budgets: BudgetTable,
 }
 
