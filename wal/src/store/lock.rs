@@ -37,8 +37,8 @@ impl DirectoryLock {
         Self::lock_file(file)
     }
 
-    /// Locks a WAL for reading without creating the lock file. If the file is missing, no process
-    /// of this version has the WAL open.
+    /// Locks a WAL for reading without creating the lock file. If the file is missing, nothing is
+    /// locked, and only [`is_store_held`] detects a process that has the WAL open.
     pub(crate) fn acquire_existing(path: &Path) -> Result<Self, LockError> {
         match File::open(path.join(LOCK)) {
             Ok(file) => Self::lock_file(file),
@@ -71,8 +71,9 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Whether a process holds RocksDB's lock, the only one that older versions take. Must not be
-/// called while this process has the store open, because that would release its lock.
+/// Whether a process holds RocksDB's lock. This keeps the offline tools from changing a running WAL
+/// whose lock file was deleted, or whose file system has no `flock`. Must not be called while this
+/// process has the store open, because that would release its lock.
 pub(crate) fn is_store_held(store: &Path) -> bool {
     let Ok(file) = File::options()
         .read(true)

@@ -5,7 +5,7 @@
 //! again.
 //!
 //! While the WAL is open, the counters are [backed up separately](super::counter_backup). The last
-//! backup before it closes includes them, because earlier releases read only this file.
+//! backup before it closes includes them, because their own file is not refreshed then.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -195,7 +195,7 @@ mod tests {
             Some(index.encode_metadata().collect())
         );
 
-        // An earlier release writes this backup, too, and leaves the file of the counters outdated.
+        // The backup at closing leaves the file of the counters outdated.
         index.counters.remove("removed").unwrap();
         index.counters.open("kept").add(1);
         write(directory.path(), &encode(index.encode_metadata())).unwrap();
