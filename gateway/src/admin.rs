@@ -46,7 +46,7 @@ pub use auth::warn_if_unprotected;
 pub use live::MARK;
 pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
-pub(crate) use self::cluster::insert_problems;
+use self::auth::{AccessPolicy, RELOAD_PATH};
 pub(crate) use self::support::hide_inline_settings;
 use crate::telemetry::redact;
 use crate::{
@@ -82,22 +82,31 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
     } else {
         get(refuse_get).post(reload_config)
     };
-    let access = Arc::new(auth::AccessPolicy {
-        auth: app.services().admin_auth().clone(),
-        listen,
-        prefix: prefix.to_owned(),
-    });
+    let access_under = |prefix: &str| {
+        Arc::new(AccessPolicy {
+            auth: app.services().admin_auth().clone(),
+            listen,
+            prefix: prefix.to_owned(),
+        })
+    };
 
-    let routes = match prefix {
-        "" => alloy_api().merge(corten_api()),
+    let ui_api = match prefix {
+        "" => alloy_api(),
         // The whole API is also served under the prefix, for clients that only know the URL of the
         // UI.
-        prefix => corten_api()
+        prefix => Router::new()
             .nest(prefix, alloy_api().merge(corten_api()))
-            .route(&format!("{prefix}/-/reload"), post(reload_config)),
+            .route(&format!("{prefix}{RELOAD_PATH}"), post(reload_config)),
     };
-    routes
+    let ui_routes: Router = ui_api
         .merge(pages::router(app.clone(), prefix))
+        .layer(middleware::from_fn_with_state(
+            access_under(prefix),
+            AccessPolicy::check,
+        ))
+        .with_state(app.clone());
+
+    corten_api()
         .merge(if has_pprof {
             profiles::router()
         } else {
@@ -105,7 +114,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         })
         .route("/-/ready", get(serve_readiness))
         .route("/-/healthy", get(serve_health))
-        .route("/-/reload", reloading)
+        .route(RELOAD_PATH, reloading)
         .route(
             "/-/support",
             if has_support {
@@ -116,10 +125,12 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         )
         .route("/metrics", get(serve_metrics))
         .route("/api/v0/component/{*path}", get(serve_component_metrics))
-        .layer(middleware::from_fn(move |request: Request, next: Next| {
-            let access = access.clone();
-            async move { access.check(request, next).await }
-        }))
+        .layer(middleware::from_fn_with_state(
+            access_under(""),
+            AccessPolicy::check,
+        ))
+        // The routes above take precedence, so any prefix is valid, even one such as `/metrics`.
+        .fallback_service(ui_routes)
         .layer(middleware::from_fn(move |request: Request, next: Next| {
             csrf::check(listen, request, next)
         }))

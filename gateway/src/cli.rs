@@ -206,7 +206,8 @@ pub struct RunOptions {
     )]
     pub password_file: Option<PathBuf>,
 
-    /// Comma-separated path prefixes that do not need that password
+    /// Comma-separated path prefixes that do not need that password. An entry applies under
+    /// --server.http.ui-path-prefix only if it continues past that prefix, as in /PREFIX/graph
     #[arg(
         long = "server.http.public-paths",
         env = "CORTEN_ADMIN_PUBLIC_PATHS",

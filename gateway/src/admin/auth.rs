@@ -1,9 +1,9 @@
 //! Access control for the admin server.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
-    extract::Request,
+    extract::{Request, State},
     http::{
         HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri,
         header::{RETRY_AFTER, WWW_AUTHENTICATE},
@@ -29,22 +29,14 @@ const LOADED_AFTER: (HeaderName, HeaderValue) = (RETRY_AFTER, HeaderValue::from_
 /// The prefix of the routes that serve the metrics of built-in exporters.
 const EXPORTER_PATHS: &str = "/api/v0/component/";
 
-/// State-changing routes that deployments already call without a login, on any address. Do not add
-/// to this list: all other such routes need a login or a loopback address. A path that ends in a
-/// slash is a prefix.
-const OPEN_ROUTES: [(Method, &str); 11] = [
-    (Method::POST, "/-/reload"),
-    (Method::DELETE, "/api/v0/dead-letters"),
-    (Method::POST, "/api/v0/dead-letters/replay"),
-    (Method::POST, "/api/v0/queues/pause"),
-    (Method::POST, "/api/v0/queues/resume"),
-    (Method::POST, "/complete/"),
-    (Method::POST, "/queues/pause"),
-    (Method::POST, "/queues/remove"),
-    (Method::POST, "/queues/replay"),
-    (Method::POST, "/queues/resume"),
-    (Method::POST, "/try/"),
-];
+/// The only change that needs no login. It takes no input from the client, and sidecars that watch
+/// the configuration request it.
+pub(super) const RELOAD_PATH: &str = "/-/reload";
+
+/// Why a change is refused while no user is configured.
+const NO_LOGIN: &str = "this request needs a login, because other hosts can reach the admin server: \
+    set CORTEN_ADMIN_PASSWORD or --server.http.password-file, restart Corten and log in as admin; or \
+    set a user in http { auth { basic { ... } } }\n";
 
 /// Decides which requests reach the routes.
 #[derive(Debug)]
@@ -53,28 +45,27 @@ pub(super) struct AccessPolicy {
     /// The listen address. The client's address is not used, because a sidecar proxy makes every
     /// client look local.
     pub(super) listen: SocketAddr,
-    /// The path prefix of the web UI.
+    /// The path prefix of the routes that this policy guards, or empty.
     pub(super) prefix: String,
 }
 
 impl AccessPolicy {
-    pub(super) async fn check(&self, request: Request, next: Next) -> Response {
+    pub(super) async fn check(
+        State(policy): State<Arc<Self>>,
+        request: Request,
+        next: Next,
+    ) -> Response {
         let path = request.uri().path();
-        let headers = request.headers();
-        match self.decide(request.uri(), headers) {
-            AuthDecision::Pass
-                if self.needs_login(request.method(), path) && !self.auth.is_logged_in(headers) =>
-            {
-                let reason = "this request changes state, and the admin server is reachable from other hosts: \
-                              log in as the user in http { auth { basic { ... } } }, or listen on a loopback \
-                              address (--server.http.listen-addr)\n";
-                (StatusCode::FORBIDDEN, reason).into_response()
-            }
+        match policy.decide(request.method(), request.uri(), request.headers()) {
             AuthDecision::Pass => next.run(request).await,
             AuthDecision::NotConfigured => {
                 let reason =
                     "the first configuration is not loaded yet, and it may require a login\n";
                 (StatusCode::SERVICE_UNAVAILABLE, [LOADED_AFTER], reason).into_response()
+            }
+            // A challenge would make a browser prompt for a password that does not exist.
+            AuthDecision::Unauthenticated if !policy.auth.has_user() => {
+                (StatusCode::FORBIDDEN, NO_LOGIN).into_response()
             }
             AuthDecision::Unauthenticated => {
                 tracing::info!(
@@ -86,37 +77,24 @@ impl AccessPolicy {
         }
     }
 
-    fn decide(&self, uri: &Uri, headers: &HeaderMap) -> AuthDecision {
+    fn decide(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> AuthDecision {
+        // The alias under the prefix is exactly as protected as the reload itself.
+        if uri.path().strip_prefix(&*self.prefix) == Some(RELOAD_PATH) {
+            return self.auth.check(RELOAD_PATH, headers);
+        }
+
+        let is_exposed_change = !method.is_safe() && !self.listen.ip().is_loopback();
         // Parameters can choose where an exporter connects and which credentials it sends, so a
         // public path does not make them public.
         let configures_exporter = uri.path().starts_with(EXPORTER_PATHS)
             && uri.query().is_some_and(|query| !query.is_empty());
-        // A filter that protects `/-/reload` also protects its alias under the prefix.
-        let unprefixed = uri.path().strip_prefix(&*self.prefix);
-        let path = unprefixed
-            .filter(|path| *path == "/-/reload")
-            .unwrap_or(uri.path());
-        match self.auth.check(path, headers) {
-            AuthDecision::Pass
-                if configures_exporter
-                    && self.auth.has_user()
-                    && !self.auth.is_logged_in(headers) =>
-            {
+        let needs_login = is_exposed_change || (configures_exporter && self.auth.has_user());
+        match self.auth.check_under(&self.prefix, uri.path(), headers) {
+            AuthDecision::Pass if needs_login && !self.auth.is_logged_in(headers) => {
                 AuthDecision::Unauthenticated
             }
             decision => decision,
         }
-    }
-
-    /// Whether a request needs a login even if the configuration does not require one.
-    fn needs_login(&self, method: &Method, path: &str) -> bool {
-        let paths = [Some(path), path.strip_prefix(&*self.prefix)];
-        let is_open = |(open_method, open): &(Method, &str)| {
-            let matches =
-                |path: &str| path == *open || open.ends_with('/') && path.starts_with(open);
-            open_method == method && paths.into_iter().flatten().any(matches)
-        };
-        !method.is_safe() && !self.listen.ip().is_loopback() && !OPEN_ROUTES.iter().any(is_open)
     }
 }
 
@@ -144,17 +122,15 @@ pub fn warn_if_unprotected(app: &App, listen: SocketAddr) {
     if !listen.ip().is_loopback() && !app.services().admin_auth().has_user() {
         tracing::warn!(
             admin = %listen,
-            "the admin server is reachable from other hosts without authentication, so anyone can \
-             pause delivery or delete dead letters; set CORTEN_ADMIN_PASSWORD, or a user in \
-             http {{ auth {{ basic {{ ... }} }} }}"
+            "the admin server is reachable from other hosts without authentication, so any client can \
+             read its pages, and it refuses every change except a reload; set \
+             CORTEN_ADMIN_PASSWORD, or a user in http {{ auth {{ basic {{ ... }} }} }}"
         );
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use axum::{Router, body::Body, middleware};
     use tower::ServiceExt;
 
@@ -172,13 +148,9 @@ mod tests {
             listen: listen.parse().unwrap(),
             prefix: "/ui".to_owned(),
         });
-        let check = move |request: Request, next: Next| {
-            let policy = policy.clone();
-            async move { policy.check(request, next).await }
-        };
         let router = Router::new()
             .fallback(async || "ok")
-            .layer(middleware::from_fn(check));
+            .layer(middleware::from_fn_with_state(policy, AccessPolicy::check));
         let (method, path) = route.split_once(' ').unwrap();
         let request = Request::builder().method(method).uri(path);
         let request = request
@@ -193,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_state_changing_routes_need_loopback_or_a_login() {
+    async fn every_change_except_a_reload_needs_loopback_or_a_login() {
         let auth = AdminAuth::default();
         auth.configured();
         for (listen, route, expected) in [
@@ -203,9 +175,11 @@ mod tests {
             ("[::]:1", "DELETE /api/v0/queues/pause", 403),
             ("[::]:1", "POST /api/v0/queues/pause/new", 403),
             ("[::]:1", "GET /api/v0/new", 200),
-            ("[::]:1", "POST /-/reload", 200),
-            ("[::]:1", "DELETE /ui/api/v0/dead-letters?all=true", 200),
-            ("[::]:1", "POST /ui/try/loki.process.a", 200),
+            ("[::]:1", "POST /ui/-/reload", 200),
+            ("[::]:1", "POST /ui/-/reload/new", 403),
+            ("[::]:1", "POST /ui/try/-/reload", 403),
+            ("[::]:1", "DELETE /ui/api/v0/dead-letters?all=true", 403),
+            ("[::]:1", "POST /ui/queues/pause", 403),
         ] {
             assert_eq!(
                 response_status(&auth, listen, route, "").await,
@@ -214,11 +188,11 @@ mod tests {
             );
         }
 
-        // The configured filter does not cover the route, but the login still counts.
+        // The configured filter does not cover the route, so only the challenge lets a browser log in.
         let hold = auth.hold();
         let credentials = AdminCredentials::new("bob", "sesame", vec!["/metrics".to_owned()], true);
         hold.apply(None, Some(Arc::new(credentials)));
-        for (authorization, expected) in [("Basic Ym9iOnNlc2FtZQ==", 200), ("Basic Ym9iOng=", 403)]
+        for (authorization, expected) in [("Basic Ym9iOnNlc2FtZQ==", 200), ("Basic Ym9iOng=", 401)]
         {
             assert_eq!(
                 response_status(&auth, "[::]:1", "POST /api/v0/new", authorization).await,

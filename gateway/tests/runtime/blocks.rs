@@ -1,5 +1,6 @@
 //! Tests of the configuration blocks, through the admin server and pipelines.
 
+mod admin_access;
 mod backoff;
 mod build_info;
 mod certificates;

@@ -39,7 +39,8 @@ pub struct Arguments {
 /// Configures authentication for the admin server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct AdminAuthBlock {
-    /// Requires HTTP basic authentication. Without this block, no authentication is required.
+    /// Requires HTTP basic authentication. Without this block, `CORTEN_ADMIN_PASSWORD` or
+    /// `--server.http.password-file` applies, if it is set.
     #[block]
     basic: Option<BasicAuthBlock>,
     /// Selects the paths that require authentication. Without this block, all paths do.

@@ -93,6 +93,12 @@ impl AdminAuth {
 
     /// Checks a request. `path` is the raw, percent-encoded path.
     pub fn check(&self, path: &str, headers: &HeaderMap) -> AuthDecision {
+        self.check_under("", path, headers)
+    }
+
+    /// Checks a request for a route that is served under `ui_prefix`. A path that needs a login
+    /// without the prefix also needs one with it, unless the filter names it in full.
+    pub fn check_under(&self, ui_prefix: &str, path: &str, headers: &HeaderMap) -> AuthDecision {
         if !self.shared.configured.load(Ordering::Relaxed) {
             return if PROBES.contains(&path) {
                 AuthDecision::Pass
@@ -102,7 +108,9 @@ impl AdminAuth {
         }
 
         match &*self.shared.credentials.load() {
-            Some(credentials) if credentials.covers(path) && !credentials.accepts(headers) => {
+            Some(credentials)
+                if credentials.covers(ui_prefix, path) && !credentials.accepts(headers) =>
+            {
                 AuthDecision::Unauthenticated
             }
             _ => AuthDecision::Pass,
@@ -184,11 +192,19 @@ impl AdminCredentials {
         }
     }
 
-    fn covers(&self, path: &str) -> bool {
+    fn covers(&self, ui_prefix: &str, path: &str) -> bool {
         // Routes match percent-decoded paths, so the filter must too.
         let path = percent_decode_str(path).decode_utf8_lossy();
-        let has_prefix = self.paths.iter().any(|prefix| path.starts_with(prefix));
-        has_prefix == self.covers_paths
+        let unprefixed = path.strip_prefix(ui_prefix).unwrap_or(&path);
+        let mut entries = self.paths.iter().map(String::as_str);
+        if self.covers_paths {
+            return entries.any(|entry| path.starts_with(entry) || unprefixed.starts_with(entry));
+        }
+        !entries.any(|entry| {
+            // `/metrics` matches every path under `/metrics-gateway`, but names none of them.
+            let extends_prefix = entry.len() > ui_prefix.len() + "/".len();
+            path.starts_with(entry) && (extends_prefix || unprefixed.starts_with(entry))
+        })
     }
 
     fn accepts(&self, headers: &HeaderMap) -> bool {
@@ -299,6 +315,30 @@ mod tests {
                 auth.check(path, &basic_auth_headers("ann:secret")),
                 AuthDecision::Pass
             );
+        }
+    }
+
+    #[test]
+    fn ui_prefix_makes_no_path_public() {
+        let auth = AdminAuth::default();
+        auth.configured();
+        let hold = auth.hold();
+        for (entry, covers, prefix, page, locked) in [
+            ("/metrics", false, "/metrics-gateway", "/queues", true),
+            ("/metrics", false, "/metrics", "/", true),
+            ("/metrics", false, "/metrics/ui", "", true),
+            ("/ui/", false, "/ui", "/queues", true),
+            ("/ui/graph", false, "/ui", "/queues", true),
+            ("/ui/graph", false, "/ui", "/graph", false),
+            ("/", false, "/ui", "/graph", false),
+            ("/api", true, "/ui", "/api/v0/status", true),
+            ("/ui", true, "/ui", "/graph", true),
+            ("/api", true, "/ui", "/graph", false),
+        ] {
+            hold.apply(None, lock(&[entry], covers));
+            let path = format!("{prefix}{page}");
+            let found = auth.check_under(prefix, &path, &HeaderMap::new());
+            assert_eq!(found != AuthDecision::Pass, locked, "{entry} {path}");
         }
     }
 
