@@ -208,6 +208,32 @@ async fn only_a_login_grants_access_to_a_group() {
 }
 
 #[tokio::test]
+async fn emptied_file_keeps_the_last_valid_content() {
+    let fleet = FleetGateway::start("// first").await;
+    let file = fleet.gateway.directory().join("stable");
+    let serves = async |content: &str| {
+        let (status, body) = fleet.call("GetConfig", "store", &[STORE]).await;
+        status == 200 && body.contains(content)
+    };
+
+    fs::write(&file, "").unwrap();
+    eventually(async || {
+        fleet
+            .gateway
+            .get("/", &[])
+            .await
+            .1
+            .contains("is empty, so it is ignored")
+    })
+    .await;
+    eventually(async || serves("// first").await).await;
+
+    fs::write(&file, "// none").unwrap();
+    eventually(async || serves("// none").await).await;
+    eventually(async || fleet.gateway.get("/-/healthy", &[]).await.0 == 200).await;
+}
+
+#[tokio::test]
 async fn content_is_never_displayed() {
     let fleet = FleetGateway::start(SECRET_CONTENT).await;
     fleet.set_canary(SECRET_CONTENT).await;

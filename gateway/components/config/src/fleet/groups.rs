@@ -23,7 +23,9 @@ pub(super) struct GroupBlock {
     /// The name of the group.
     #[label]
     pub(super) name: String,
-    /// The configuration. It is checked for syntax, and evaluated only on the edges.
+    /// The configuration. It is checked for syntax, and evaluated only on the edges. If it becomes
+    /// empty while Corten runs, the last valid one is served. To stop all components, write only a
+    /// comment.
     #[attr]
     content: Secret,
     /// The attributes that an edge must report. An edge can report any attributes, so use
@@ -107,6 +109,7 @@ pub fn served_revision(content: &str) -> Revision {
 }
 
 /// A configuration that is ready to be sent.
+#[derive(Clone)]
 pub(super) struct ServedConfig {
     pub(super) hash: String,
     /// Encoded once, so that all edges share one copy.
@@ -142,14 +145,42 @@ pub(super) struct FleetGroup {
     tenants: Option<NamePatterns>,
     /// The group's configuration, or why it is not served.
     stable: Result<ServedConfig, String>,
+    /// The most recent configuration that was served.
+    last_valid: Option<ServedConfig>,
+    /// Whether the content has been empty since startup, which makes it a valid configuration.
+    is_empty_since_startup: bool,
+    /// Set if the content became empty later.
+    empty_error: Option<String>,
     canary: Option<ServedCanary>,
     /// Why the canaries' configuration is not served.
     pub(super) canary_error: Option<String>,
 }
 
 impl FleetGroup {
-    pub(super) fn new(block: &GroupBlock) -> Self {
+    /// `running` holds the groups that are being served, which are none at startup.
+    pub(super) fn new(block: &GroupBlock, running: &[Self]) -> Self {
         let name = block.name.clone();
+        let content = block.content.expose();
+        let previous = running.iter().find(|group| group.name == name);
+        let last_valid = previous.and_then(|group| group.last_valid.clone());
+
+        // An unfinished write leaves an empty file.
+        let is_empty = content.trim().is_empty();
+        let is_empty_since_startup =
+            is_empty && previous.map_or(running.is_empty(), |group| group.is_empty_since_startup);
+        let empty_error = (is_empty && !is_empty_since_startup).then(|| {
+            format!(
+                "the content of group {name:?} is empty, so it is ignored; to stop all components \
+                 of its edges, write only a comment in it"
+            )
+        });
+        let stable = match &empty_error {
+            Some(error) => last_valid.clone().ok_or_else(|| error.clone()),
+            None => check_syntax(content)
+                .map(|()| ServedConfig::new(content))
+                .map_err(|error| format!("the content of group {name:?} {error}")),
+        };
+
         let canary = block
             .canary
             .as_ref()
@@ -158,9 +189,10 @@ impl FleetGroup {
         Self {
             attributes: block.attributes.clone(),
             tenants: block.tenants.clone().map(NamePatterns),
-            stable: check_syntax(block.content.expose())
-                .map(|()| ServedConfig::new(block.content.expose()))
-                .map_err(|error| format!("the content of group {name:?} {error}")),
+            last_valid: stable.as_ref().ok().cloned().or(last_valid),
+            stable,
+            is_empty_since_startup,
+            empty_error,
             canary: canary
                 .filter(|_| error.is_none())
                 .map(|canary| ServedCanary {
@@ -186,7 +218,8 @@ impl FleetGroup {
     }
 
     pub(super) fn content_error(&self) -> Option<&str> {
-        self.stable.as_ref().err().map(String::as_str)
+        let error = self.stable.as_ref().err().or(self.empty_error.as_ref());
+        error.map(String::as_str)
     }
 
     /// The configuration of an edge and whether the edge is a canary, or why it gets none.
@@ -218,13 +251,48 @@ mod tests {
     }
 
     fn group_with(canary: &str) -> FleetGroup {
-        FleetGroup::new(&GroupBlock {
-            name: "stores".into(),
-            content: "".into(),
+        let block = GroupBlock {
+            canary: Some(decode(canary).unwrap()),
+            ..block("stores", "")
+        };
+        FleetGroup::new(&block, &[])
+    }
+
+    fn block(name: &str, content: &str) -> GroupBlock {
+        GroupBlock {
+            name: name.into(),
+            content: content.into(),
             attributes: BTreeMap::new(),
             tenants: None,
-            canary: Some(decode(canary).unwrap()),
-        })
+            canary: None,
+        }
+    }
+
+    fn served_content(group: &FleetGroup) -> Option<String> {
+        let response = group.config_of("a").ok()?.0.response.clone();
+        Some(GetConfigResponse::decode(response).unwrap().content)
+    }
+
+    #[test]
+    fn content_that_becomes_empty_is_reported_and_not_served() {
+        let mut running = Vec::new();
+        for (name, content, served, has_error) in [
+            ("stores", "", Some(NO_COMPONENTS), false),
+            ("stores", "", Some(NO_COMPONENTS), false),
+            ("stores", "a { }", Some("a { }"), false),
+            ("stores", "", Some("a { }"), true),
+            ("stores", " \n", Some("a { }"), true),
+            ("stores", "a {", None, true),
+            ("stores", "", Some("a { }"), true),
+            ("stores", "// none", Some("// none"), false),
+            ("added", "", None, true),
+            ("added", "", None, true),
+        ] {
+            let group = FleetGroup::new(&block(name, content), &running);
+            assert_eq!(served_content(&group).as_deref(), served, "{content:?}");
+            assert_eq!(group.content_error().is_some(), has_error, "{content:?}");
+            running = vec![group];
+        }
     }
 
     #[test]

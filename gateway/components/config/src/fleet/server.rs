@@ -140,8 +140,13 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Check the certificates and the auth handler now, so that an invalid one fails the reload.
         arguments.http.server()?;
+        let state = ctx.reload_state::<FleetState>();
+        let running = state.settings.load_full();
+        let groups = arguments.groups.iter();
         let settings = FleetSettings {
-            groups: arguments.groups.iter().map(FleetGroup::new).collect(),
+            groups: groups
+                .map(|block| FleetGroup::new(block, &running.groups))
+                .collect(),
             max_edges: arguments.max_edges as usize,
             silent_after: arguments.silent_after,
             expire_after: arguments.expire_after,
@@ -155,7 +160,7 @@ impl graph::Component for Component {
         Ok(Self {
             http: arguments.http,
             settings: Arc::new(settings),
-            state: ctx.reload_state(),
+            state,
             ctx,
         })
     }

@@ -1,4 +1,5 @@
-//! Replaces invalid overrides with the last valid ones, which are saved in the storage directory.
+//! Replaces invalid or emptied overrides with the last valid ones, which are saved in the storage
+//! directory.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ const ERRORS_SHOWN: usize = 10;
 /// The entries of each block, by format and then in the order of the configuration.
 type SavedOverrides = BTreeMap<String, Vec<TenantEntries>>;
 
-/// A copy in memory, because saving can fail.
+/// The overrides that this process last applied. They are kept in memory, because saving can fail.
 #[derive(Default)]
 pub(super) struct LastValidOverrides(Mutex<Option<SavedOverrides>>);
 
@@ -40,8 +41,10 @@ pub(super) fn apply_overrides(
         .map(|storage| storage.join(OVERRIDES_FILE));
     let state = ctx.reload_state::<ReloadState>();
     let mut state = state.overrides.0.lock();
-    let saved =
-        state.get_or_insert_with(|| path.as_deref().map(state_file::load).unwrap_or_default());
+    let is_running = state.is_some();
+    let saved: SavedOverrides = state
+        .clone()
+        .unwrap_or_else(|| path.as_deref().map(state_file::load).unwrap_or_default());
 
     let mut current = SavedOverrides::new();
     let mut errors = Vec::new();
@@ -50,7 +53,7 @@ pub(super) fn apply_overrides(
         let previous = saved
             .get(block.format_name())
             .and_then(|saved| saved.get(documents.len()));
-        let entries = read_entries(block, previous, &mut errors)?;
+        let entries = read_entries(block, previous, is_running, &mut errors)?;
         block.add_limits(&entries, table)?;
         documents.push(entries);
     }
@@ -59,12 +62,12 @@ pub(super) fn apply_overrides(
     let Some(path) = path else {
         return summary.map_or(Ok(None), |summary| Err(summary.into()));
     };
-    if current != *saved
+    if current != saved
         && let Err(error) = state_file::replace(&path, |file| serde_json::to_writer(file, &current))
     {
         tracing::warn!(path = %path.display(), "failed to save the tenants' overrides: {error}");
     }
-    *saved = current;
+    *state = Some(current);
 
     Ok(summary
         .map(|summary| format!("overrides: {summary} (their last valid overrides stay in force)")))
@@ -73,8 +76,20 @@ pub(super) fn apply_overrides(
 fn read_entries(
     block: &OverridesBlock,
     previous: Option<&TenantEntries>,
+    is_running: bool,
     errors: &mut Vec<String>,
 ) -> Result<TenantEntries, ComponentError> {
+    // An unfinished write leaves an empty file.
+    if is_running
+        && block.is_empty()
+        && let Some(previous) = previous.filter(|entries| !entries.is_empty())
+    {
+        let error = "all tenants: the document is empty; to remove all overrides, write only a \
+                     comment in it";
+        errors.push(error.to_owned());
+        return Ok(previous.clone());
+    }
+
     let mut parsed = match block.parse() {
         Ok(parsed) => parsed,
         Err(error) => {

@@ -29,7 +29,8 @@ pub(super) type TenantEntries = BTreeMap<String, Map<String, Value>>;
 #[arguments(warnings = Self::warnings)]
 pub(super) struct OverridesBlock {
     /// The document, usually the `content` of `local.file` or `remote.http`. Its key `overrides`
-    /// maps tenant names to limits.
+    /// maps tenant names to limits. If it becomes empty while Corten runs, the last valid limits
+    /// stay. To remove them all, write only a comment.
     #[attr]
     content: OptionalSecret,
     /// The names and units of the limits in the document.
@@ -68,7 +69,7 @@ struct OverridesDocument {
 
 impl OverridesBlock {
     fn warnings(&self) -> Option<support::ArgumentWarning> {
-        if self.format == OverridesFormat::Corten || self.content.expose().trim().is_empty() {
+        if self.format == OverridesFormat::Corten || self.is_empty() {
             return None;
         }
         let parsed = self.parse().ok()?;
@@ -85,6 +86,10 @@ impl OverridesBlock {
         let message =
             "sets no limit that Corten reads; check format, and that overrides is a top-level key";
         is_ineffective.then(|| ("content", message.to_owned()))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.content.expose().trim().is_empty()
     }
 
     pub(super) fn format_name(&self) -> &'static str {

@@ -342,6 +342,43 @@ async fn loki_rate_lifts_the_default_for_logs_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_overrides_remove_limits_only_at_startup() {
+    let content = "overrides: {a: {active_streams: 1}}";
+    let mut gateway = TenantGateway::start(&write_overrides("corten", "", content)).await;
+
+    for (team, replacement, is_limited) in [
+        ("empty", "", true),
+        ("blank", " ", true),
+        ("comment", "# none", false),
+        ("restored", content, true),
+    ] {
+        let configuration = gateway.configuration.replace(content, replacement);
+        std::fs::write(gateway.directory.path().join("config.alloy"), configuration).unwrap();
+        assert_eq!(gateway.gateway.get("/-/reload").await.unwrap().0, 200);
+        if replacement.trim().is_empty() {
+            gateway
+                .gateway
+                .until("/", "the document is empty")
+                .await
+                .unwrap();
+        }
+        let response = send_pods(&gateway, Loki, team, 2).await;
+        if is_limited {
+            assert_response(response, 400, "active_streams");
+        } else {
+            assert_accepted(response);
+        }
+    }
+
+    let configuration = gateway.configuration.replace(content, "");
+    gateway.gateway.kill().await.unwrap();
+    gateway.gateway = Gateway::start(gateway.directory.path(), &configuration, &FLAGS)
+        .await
+        .unwrap();
+    assert_accepted(send_pods(&gateway, Loki, "restarted", 2).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_overrides_fall_back_to_the_last_valid_ones_after_a_restart() {
     let content = "overrides: {a: {active_streams: 1}, '*': {active_streams: 2}}\n---\n";
     let mut gateway = TenantGateway::start(&write_overrides("corten", "", content)).await;
