@@ -36,7 +36,7 @@ config: |
   		enabled = true
 
   		// Service graphs need "trace_id". A clustered tail sampler does not.
-  		traces_by = "none" // The chart uses "resource" with a pinned image.
+  		traces_by = "none"
   	}
 
   	// The language has no conditional, so this indexes an object by the result of a comparison.
@@ -121,7 +121,7 @@ admin:
   scheme: HTTP
   auth:
     # Require the user `admin` and a token as its password.
-    # This is skipped if the configuration has its own `http` block.
+    # A user in the configuration's own `http` block replaces this login.
     enabled: true
     # A Secret with the token in its entry `token`. By default, the chart generates one. Set this if you render
     # the chart without cluster access, as Argo CD does, or the token changes on every render.

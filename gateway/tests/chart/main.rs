@@ -469,9 +469,6 @@ fn only_a_pod_with_its_wal_on_a_volume_claim_tells_a_restart_from_a_removal() {
         let release = HelmRelease::render(&values);
         let variable = &release.variable("CORTEN_CLUSTER_STATEFULSET")["value"];
         assert_eq!(variable == "telemetry/corten", expected, "{values}");
-        // A pinned older image would refuse a flag that it does not know.
-        let pod = release.pod().to_string();
-        assert!(!pod.contains("--cluster.statefulset") && !pod.contains("--unless-restarting"));
     }
 }
 
@@ -511,9 +508,51 @@ fn http_block_is_not_added_where_it_would_break_the_configuration() {
         );
         for name in ["TOKEN", "PASSWORD", "PUBLIC_PATHS"] {
             let is_unset = release.variable(&format!("CORTEN_ADMIN_{name}")).is_null();
-            assert_eq!(is_unset, values["extraArgs"].is_null(), "{name}");
+            assert!(!is_unset, "{name}");
         }
     }
+}
+
+#[test]
+fn own_http_block_gets_the_token_unless_the_values_provide_the_password() {
+    if !has_helm() {
+        return;
+    }
+    let name = "CORTEN_ADMIN_PASSWORD";
+    let user = format!("auth {{ basic {{\nusername = \"ops\"\npassword = sys.env({name:?})\n}} }}");
+    let with_user = format!("http {{ {user} }}");
+    let commented = format!("http {{ /* {user} */ }}");
+    let from = json!([{"secretRef": {"name": "mine"}}]);
+    let own = json!({"name": name, "value": "mine"});
+    let source = json!({"secretKeyRef": {"name": "corten-admin", "key": "token"}});
+    let token = json!({"name": name, "valueFrom": source});
+    let disabled = json!({"auth": {"enabled": false}});
+    for (values, expected) in [
+        (json!({"config": "http { }"}), &token),
+        (json!({"config": commented, "envFrom": from}), &token),
+        (json!({"config": with_user}), &token),
+        (json!({"config": with_user, "envFrom": from}), &Value::Null),
+        (json!({"config": with_user, "env": [own]}), &own),
+        (
+            json!({"config": "http { }", "admin": disabled}),
+            &Value::Null,
+        ),
+    ] {
+        let release = HelmRelease::parse(CHART, &values);
+        assert_eq!(release.variable(name), expected, "{values}");
+    }
+}
+
+#[test]
+fn no_command_line_contains_the_token() {
+    if !has_helm() {
+        return;
+    }
+    let release = HelmRelease::render(&json!({}));
+    let hook = release.pod()["containers"][0]["lifecycle"].to_string();
+    assert!(hook.contains("--password-env=CORTEN_ADMIN_TOKEN"), "{hook}");
+    assert!(!hook.contains('$'), "{hook}");
+    assert!(!release.arguments().concat().contains("ADMIN"));
 }
 
 #[test]
@@ -579,25 +618,32 @@ fn admin_authentication_does_not_depend_on_indentation() {
 }
 
 #[test]
-fn default_trace_key_splits_no_request_and_suits_a_pinned_image() {
+fn configuration_does_not_depend_on_the_image() {
     if !has_helm() {
         return;
     }
+    let default = HelmRelease::render(&json!({}));
+    assert!(default.config().contains("traces_by = \"none\""));
     let digest = format!("sha256:{}", "0".repeat(64));
-    let own = "otelcol.receiver.otlp \"a\" {\nhttp { }\noutput { }\n\
-               clustering {\nenabled = true\ntraces_by = \"none\"\n}\n}";
-    for (values, key) in [
-        (json!({}), "none"),
-        (json!({"image": {"tag": "older"}}), "resource"),
-        (json!({"image": {"digest": digest}}), "resource"),
-        (json!({"image": {"tag": "newer"}, "config": own}), "none"),
-    ] {
-        let release = HelmRelease::render(&values);
-        assert!(
-            release.config().contains(&format!("traces_by = {key:?}")),
-            "{values}"
-        );
+    for image in [json!({"tag": "pinned"}), json!({"digest": digest})] {
+        let release = HelmRelease::render(&json!({"image": image}));
+        assert_eq!(release.config(), default.config());
     }
+}
+
+#[test]
+fn null_selects_the_default_of_optional_values() {
+    if !has_helm() {
+        return;
+    }
+    let values =
+        json!({"mode": null, "ipv6": null, "daemonSet": null, "preUpgradeValidation": null});
+    let release = HelmRelease::render(&values);
+    assert_eq!(release.pod(), HelmRelease::render(&json!({})).pod());
+
+    let agents = HelmRelease::render(&json!({"mode": "daemonset"}));
+    let release = HelmRelease::render(&json!({"mode": "daemonset", "daemonSet": null}));
+    assert_eq!(release.pod(), agents.pod());
 }
 
 /// `helm upgrade --reuse-values` renders the new templates with the installed chart's defaults.

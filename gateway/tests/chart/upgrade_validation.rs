@@ -5,7 +5,7 @@ use std::process::ExitStatus;
 use serde_json::{Value, json};
 use test_support::{capture, corten};
 
-use super::{CHART, HelmRelease, has_helm};
+use super::{CHART, HelmRelease, find_named, has_helm};
 
 const CONFIG_PATH: &str = "/etc/corten/config.alloy";
 
@@ -31,6 +31,13 @@ const FROM_VARIABLE: &str = r#"loki.write "out" {
     url            = sys.env("URL")
     remote_timeout = sys.env("TIMEOUT")
   }
+}"#;
+
+const LONG_TIMEOUT: &str = r#"prometheus.scrape "node" {
+  targets         = [{__address__ = sys.env("POD_IP") + ":9100"}]
+  scrape_interval = "5s"
+  scrape_timeout  = "10s"
+  forward_to      = []
 }"#;
 
 const FROM_FILES: &str = r#"import.file "library" { filename = "/mnt/missing/modules" }
@@ -85,8 +92,9 @@ fn run_hook(values: &Value) -> (ExitStatus, String) {
         };
     }
     for variable in container["env"].as_array().unwrap() {
-        let [name, value] = ["name", "value"].map(|field| variable[field].as_str().unwrap());
-        command.env(name, value);
+        // An address is also a valid node name.
+        let value = variable["value"].as_str().unwrap_or("127.0.0.1");
+        command.env(variable["name"].as_str().unwrap(), value);
     }
     capture(&mut command)
 }
@@ -110,7 +118,7 @@ fn hook_passes_configurations_that_need_the_pods_environment() {
     let run_flags = ["--storage.budget", "1GiB", "--cluster.zone=$(ZONE)"];
     for values in [
         json!({}),
-        json!({"ipv6": true, "image": {"tag": "older"}}),
+        json!({"ipv6": true, "image": {"tag": "pinned"}}),
         json!({"config": FROM_VARIABLE, "env": secrets}),
         json!({"config": FROM_VARIABLE, "env": indirect}),
         json!({"config": FROM_VARIABLE, "envFrom": [{"secretRef": {"name": "backend"}}]}),
@@ -139,6 +147,7 @@ fn hook_fails_for_an_invalid_configuration() {
         (json!({"config": typo(FROM_FILES)}), "endpont"),
         (json!({"config": FROM_VARIABLE, "env": timeout}), "soon"),
         (json!({"config": FILELOG}), "public-preview"),
+        (json!({"config": LONG_TIMEOUT}), "scrape_timeout"),
         (
             json!({"config": typo(COLLECTOR), "extraArgs": [otelcol]}),
             "endpont",
@@ -148,6 +157,47 @@ fn hook_fails_for_an_invalid_configuration() {
         let (status, output) = run_hook(&values);
         assert_eq!(status.code(), Some(1), "{values}\n{output}");
         assert!(output.contains(cause), "{values}\n{output}");
+    }
+}
+
+#[test]
+fn hook_has_the_literal_and_downward_api_variables_of_the_pods() {
+    if !has_helm() {
+        return;
+    }
+    let field = |name: &str, path: &str| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
+    let memory =
+        json!({"resourceFieldRef": {"containerName": "corten", "resource": "limits.memory"}});
+    let release = render(&json!({
+        "config": "http { }",
+        "env": [
+            field("HOST_IP", "status.hostIP"),
+            field("TEAM", "metadata.labels['team']"),
+            {"name": "MEMORY", "valueFrom": memory},
+            {"name": "ADDRESS", "value": "$(POD_IP):$(HOST_IP)"},
+            {"name": "BASE", "value": "replaced"},
+            from_secret("BASE"),
+            {"name": "URL", "value": "$(BASE)/push"},
+        ],
+        "podLabels": {"team": "a"},
+        "zoneAwareScraping": true,
+    }));
+
+    let hook = &hook_pod(&release)["spec"]["containers"][0]["env"];
+    for variable in release.pod()["containers"][0]["env"].as_array().unwrap() {
+        let name = variable["name"].as_str().unwrap();
+        let literal = |value: &str| json!({"name": name, "value": value});
+        let expected = match name {
+            "BASE" | "URL" => Value::Null,
+            "CORTEN_ADMIN_PASSWORD" | "CORTEN_ADMIN_TOKEN" => literal("not-the-real-token"),
+            "MEMORY" => {
+                json!({"name": name, "valueFrom": {"resourceFieldRef": {"resource": "limits.memory"}}})
+            }
+            "POD_NAME" => literal("corten-0"),
+            "TEAM" => literal("a"),
+            _ => variable.clone(),
+        };
+        assert_eq!(find_named(hook, name), &expected);
     }
 }
 

@@ -1,25 +1,3 @@
-{{/*
-`helm upgrade --reuse-values` replaces values.yaml with that of the installed chart, so every template starts by adding
-the defaults that are missing. With current defaults this is skipped, because a missing value was then set to null.
-*/}}
-{{- define "corten.addDefaults" -}}
-{{- if not (and (hasKey .Values "mode") (hasKey .Values "ipv6") (hasKey .Values "daemonSet")) -}}
-{{- include "corten.addMissing" (list .Values (.Files.Get "added-values.yaml" | fromYaml)) -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Adds the keys of the second map that the first one lacks. Unlike `merge`, it keeps false and empty values. */}}
-{{- define "corten.addMissing" -}}
-{{- $values := first . -}}
-{{- range $key, $default := last . -}}
-{{- if not (hasKey $values $key) -}}
-{{- $_ := set $values $key $default -}}
-{{- else if and (kindIs "map" $default) (kindIs "map" (get $values $key)) -}}
-{{- include "corten.addMissing" (list (get $values $key) $default) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
 {{- define "corten.name" -}}
 {{- $default := printf "%s-%s" .Release.Name .Chart.Name | trimPrefix (printf "%s-" .Chart.Name) -}}
 {{- .Values.fullnameOverride | default $default | trunc 50 | trimSuffix "-" -}}
@@ -43,9 +21,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
+{{- define "corten.listenHost" -}}
+{{- if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end -}}
+{{- end -}}
+
 {{/* Non-empty if the pods form a cluster. */}}
 {{- define "corten.clustered" -}}
-{{- if or (eq .Values.mode "statefulset") .Values.daemonSet.clustering }}true{{ end -}}
+{{- if or (ne .Values.mode "daemonset") (.Values.daemonSet).clustering }}true{{ end -}}
 {{- end -}}
 
 {{/*
@@ -62,17 +44,17 @@ the braces outside strings and comments.
 {{- end -}}
 
 {{/*
-How the chart adds authentication: "block", "variable" or empty. Only Alloy's syntax has the `http` block, which is
-preferred because a pinned older image would ignore the variable.
+How the chart adds authentication: "block", "variable" or empty. The block is part of the configuration, so it also
+protects a container that restarts during a rollout, with the new ConfigMap and its old variables. Only Alloy's syntax
+has the `http` block, and allows only one.
 */}}
 {{- define "corten.adminAuth" -}}
 {{- $converted := false -}}
 {{- range .Values.extraArgs -}}
 {{- if and (hasPrefix "--config.format" .) (ne . "--config.format=alloy") }}{{ $converted = true }}{{ end -}}
 {{- end -}}
-{{- $hasBlock := include "corten.hasHttpBlock" . -}}
 {{- if .Values.admin.auth.enabled -}}
-{{- if $converted }}variable{{ else if not $hasBlock }}block{{ end -}}
+{{- if or $converted (include "corten.hasHttpBlock" .) }}variable{{ else }}block{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -80,16 +62,8 @@ preferred because a pinned older image would ignore the variable.
 {{- .Values.admin.auth.existingSecret | default (printf "%s-admin" (include "corten.name" .)) -}}
 {{- end -}}
 
-{{/*
-A pinned image may predate `traces_by = "none"`. All versions have "resource", which also keeps an SDK's request whole.
-The comment identifies the default configuration's line, so that a user's own setting is never changed.
-*/}}
 {{- define "corten.config" -}}
-{{- $config := .Values.config -}}
-{{- if or .Values.image.tag .Values.image.digest -}}
-{{- $config = replace `"none" // The chart uses "resource" with a pinned image.` `"resource"` $config -}}
-{{- end -}}
-{{ $config | trimSuffix "\n" }}
+{{ .Values.config | trimSuffix "\n" }}
 {{- if eq (include "corten.adminAuth" .) "block" }}
 
 // Added by the Helm chart. See admin.auth in its values.
@@ -111,7 +85,7 @@ http {
 
 {{/*
 When a pod hands off its data: "preStop", "sigterm" or empty. The hook reports a failure as an event, but it cannot
-verify a certificate, and older images need a token that is valid in a URL.
+verify a certificate, or log in with a token that ends in a newline, as one in an existing Secret can.
 */}}
 {{- define "corten.handoff" -}}
 {{- if and (include "corten.clustered" .) (regexMatch "[1-9]" (.Values.handoffTimeout | default "")) -}}
@@ -131,7 +105,7 @@ Non-empty if a pod that only restarts can keep its backlog. The write-ahead log 
 {{- range .Values.extraArgs -}}
 {{- if and (hasPrefix "--storage.path" .) (not (regexMatch "^--storage.path=/var/lib/corten(/|$)" .)) }}{{ $onVolume = false }}{{ end -}}
 {{- end -}}
-{{- if and $onVolume (eq .Values.mode "statefulset") (include "corten.handoff" .) }}true{{ end -}}
+{{- if and $onVolume (ne .Values.mode "daemonset") (include "corten.handoff" .) }}true{{ end -}}
 {{- end -}}
 
 {{/*

@@ -1,11 +1,11 @@
-{{/* The parts of the hook in validation.yaml. With --reuse-values, preUpgradeValidation can be missing. */}}
+{{/* The parts of the hook in validation.yaml. Values can set preUpgradeValidation to null. */}}
 
 {{- define "corten.validation.enabled" -}}
 {{- if dig "enabled" true (.Values.preUpgradeValidation | default dict) }}true{{ end -}}
 {{- end -}}
 
 {{/*
-The extraArgs that affect loading, as a JSON list of --NAME=VALUE. The oldest images reject the other flags of `run`.
+The extraArgs that affect loading, as a JSON list of --NAME=VALUE.
 */}}
 {{- define "corten.validation.flags" -}}
 {{- $flags := list -}}
@@ -42,7 +42,7 @@ files and variables, `corten validate` only warns.
 {{- range .Values.extraArgs -}}
 {{- if hasPrefix "$(" . }}{{ $missing = "a variable in extraArgs" }}{{ end -}}
 {{- end -}}
-{{- $hasMounts := or .Values.extraVolumeMounts (and (eq .Values.mode "daemonset") .Values.daemonSet.mountHost) -}}
+{{- $hasMounts := or .Values.extraVolumeMounts (and (eq .Values.mode "daemonset") (.Values.daemonSet).mountHost) -}}
 {{- if and (eq $format "prometheus") (contains "scrape_config_files" .Values.config) -}}
 {{- $missing = "the scrape_config_files" -}}
 {{- else if and (has $format (list "filebeat" "fluentbit" "fluentd")) $hasMounts -}}
@@ -54,21 +54,64 @@ files and variables, `corten validate` only warns.
 {{- end -}}
 
 {{/*
-The variables whose values are known here, as a YAML map. A reference to another variable, or to a secret that a
-Bank-Vaults or Azure Key Vault webhook resolves, is not the value that Corten reads.
+The pods' variables that the hook can have, as a YAML list: literals and the downward API. It omits those that come
+from a Secret, a ConfigMap, or a Bank-Vaults or Azure Key Vault webhook, and those that refer to an omitted one.
 */}}
 {{- define "corten.validation.variables" -}}
-{{- $variables := dict "LISTEN_HOST" (ternary "[::]" "0.0.0.0" .Values.ipv6) -}}
-{{- if include "corten.adminAuth" . }}{{ $_ := set $variables "CORTEN_ADMIN_TOKEN" "not-the-real-token" }}{{ end -}}
-{{- range .Values.env -}}
+{{- $podFields := include "corten.validation.podFields" . | fromYaml -}}
+{{- $variables := list -}}
+{{- $known := dict -}}
+{{- range include "corten.variables" . | fromYamlArray -}}
+{{- $source := .valueFrom | default dict -}}
+{{- $path := dig "fieldRef" "fieldPath" "" $source -}}
 {{- $value := .value | default "" | toString -}}
-{{- if or .valueFrom (regexMatch `\$\(|(^|>>|\$\{)(vault|bao):|@azurekeyvault` $value) -}}
-{{- $_ := unset $variables .name -}}
+{{- $isResolved := not (or $source (regexMatch `(^|>>|\$\{)(vault|bao):|@azurekeyvault` $value)) -}}
+{{- range regexFindAll `\$\([^)]*\)` $value -1 -}}
+{{- if not (hasKey $known (trimPrefix "$(" . | trimSuffix ")")) }}{{ $isResolved = false }}{{ end -}}
+{{- end -}}
+
+{{- $variable := dict -}}
+{{- if $isResolved -}}
+{{- $variable = dict "value" $value -}}
+{{- else if hasKey $podFields $path -}}
+{{- $variable = dict "value" (get $podFields $path) -}}
+{{- else if $path -}}
+{{- $variable = dict "valueFrom" $source -}}
+{{- else if $source.resourceFieldRef -}}
+{{- $variable = dict "valueFrom" (dict "resourceFieldRef" (omit $source.resourceFieldRef "containerName")) -}}
+{{- else if deepEqual $source.secretKeyRef (dict "name" (include "corten.adminSecret" $) "key" "token") -}}
+{{- $variable = dict "value" "not-the-real-token" -}}
+{{- end -}}
+
+{{- $name := .name -}}
+{{- if $variable -}}
+{{- $variables = append $variables (set $variable "name" $name) -}}
+{{- $_ := set $known $name true -}}
 {{- else -}}
-{{- $_ := set $variables .name $value -}}
+{{- /* The last definition of a name applies. */ -}}
+{{- range $variables }}{{ if eq .name $name }}{{ $variables = without $variables . }}{{ end }}{{ end -}}
+{{- $_ := unset $known $name -}}
 {{- end -}}
 {{- end -}}
 {{- toYaml $variables -}}
+{{- end -}}
+
+{{/* The downward API fields in which the hook's pod differs from the release's first pod, with the latter's values. */}}
+{{- define "corten.validation.podFields" -}}
+{{- $name := include "corten.name" . -}}
+{{- $fields := dict "spec.serviceAccountName" $name -}}
+{{- $labels := merge (deepCopy (.Values.podLabels | default dict)) (include "corten.labels" . | fromYaml) -}}
+{{- if ne .Values.mode "daemonset" -}}
+{{- $_ := set $fields "metadata.name" (print $name "-0") -}}
+{{- $_ := set $labels "statefulset.kubernetes.io/pod-name" (print $name "-0") -}}
+{{- $_ := set $labels "apps.kubernetes.io/pod-index" "0" -}}
+{{- end -}}
+{{- range $kind, $entries := dict "labels" $labels "annotations" .Values.podAnnotations -}}
+{{- range $key, $value := $entries -}}
+{{- $_ := set $fields (printf "metadata.%s['%s']" $kind $key) (toString $value) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $fields -}}
 {{- end -}}
 
 {{/*
@@ -109,7 +152,7 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- if eq .Values.mode "statefulset" }}
+  {{- if ne .Values.mode "daemonset" }}
   {{- /* A configuration can derive settings from the ordinal in constants.hostname. */}}
   hostname: {{ $name }}-0
   {{- end }}
@@ -132,11 +175,7 @@ spec:
         {{- range include "corten.validation.flags" . | fromJsonArray }}
         - {{ toJson . }}
         {{- end }}
-      env:
-        {{- range $variable, $value := include "corten.validation.variables" . | fromYaml }}
-        - name: {{ quote $variable }}
-          value: {{ toJson $value }}
-        {{- end }}
+      env: {{- include "corten.validation.variables" . | nindent 8 }}
       terminationMessagePolicy: FallbackToLogsOnError
       securityContext: {{- toYaml $context | nindent 8 }}
       resources: {{- $settings.resources | default $resources | toYaml | nindent 8 }}

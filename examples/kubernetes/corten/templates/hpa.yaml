@@ -1,6 +1,5 @@
-{{- include "corten.addDefaults" . -}}
 {{- if .Values.autoscaling.enabled }}
-{{- if ne .Values.mode "statefulset" }}
+{{- if eq .Values.mode "daemonset" }}
 {{- fail "autoscaling.enabled requires mode=statefulset" }}
 {{- end }}
 apiVersion: autoscaling/v2

@@ -1,5 +1,4 @@
-{{- include "corten.addDefaults" . -}}
-{{- if eq .Values.mode "statefulset" }}
+{{- if ne .Values.mode "daemonset" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

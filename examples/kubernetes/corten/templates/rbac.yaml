@@ -1,4 +1,3 @@
-{{- include "corten.addDefaults" . -}}
 {{- define "corten.subjects" -}}
 subjects:
   - kind: ServiceAccount

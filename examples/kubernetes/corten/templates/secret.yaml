@@ -1,4 +1,3 @@
-{{- include "corten.addDefaults" . -}}
 {{- if and (include "corten.adminAuth" .) (not .Values.admin.auth.existingSecret) }}
 {{- $name := include "corten.adminSecret" . }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $name }}

@@ -1,4 +1,3 @@
-{{- include "corten.addDefaults" . -}}
 {{- if .Values.ports }}
 apiVersion: v1
 kind: Service

@@ -1,4 +1,3 @@
-{{- include "corten.addDefaults" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,3 @@
-{{- include "corten.addDefaults" . -}}
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -20,7 +19,8 @@ spec:
       {{- with .Values.serviceMonitor.tlsConfig }}
       tlsConfig: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if and (include "corten.adminAuth" .) (not (has "/metrics" .Values.admin.auth.publicPaths)) }}
+      {{- /* The configuration's own http block can have another filter. */}}
+      {{- if and .Values.admin.auth.enabled (not (include "corten.hasHttpBlock" .)) (not (has "/metrics" .Values.admin.auth.publicPaths)) }}
       {{- fail "serviceMonitor.enabled requires /metrics in admin.auth.publicPaths" }}
       {{- end }}
 {{- end }}

@@ -4,7 +4,6 @@ configuration would stop each of them at its next restart.
 
 Argo CD also runs this hook before the first installation, so it must not refer to any other resource of the release.
 */}}
-{{- include "corten.addDefaults" . -}}
 {{- if and (include "corten.validation.enabled" .) (not (include "corten.validation.missingInput" .)) }}
 {{- $settings := .Values.preUpgradeValidation | default dict }}
 {{- $name := include "corten.name" . }}

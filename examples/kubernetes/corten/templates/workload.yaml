@@ -1,9 +1,9 @@
-{{- include "corten.addDefaults" . -}}
 {{- $name := include "corten.name" . }}
 {{- $isAgent := eq .Values.mode "daemonset" }}
 {{- $clustered := include "corten.clustered" . }}
-{{- $agent := ternary .Values.daemonSet dict $isAgent }}
-{{- $host := ternary "[::]" "0.0.0.0" .Values.ipv6 }}
+{{- /* Helm drops the defaults below a key that is null, as it is if all its entries are commented out. */}}
+{{- $agentDefaults := dict "storageBudget" "5GiB" "runAsRoot" true "mountLogs" true }}
+{{- $agent := ternary (.Values.daemonSet | default $agentDefaults) dict $isAgent }}
 apiVersion: apps/v1
 kind: {{ ternary "DaemonSet" "StatefulSet" $isAgent }}
 metadata:
@@ -93,13 +93,13 @@ spec:
             - run
             - /etc/corten/config.alloy
             - --storage.path=/var/lib/corten
-            {{- with ternary .Values.daemonSet.storageBudget .Values.storage.budget $isAgent }}
+            {{- with ternary $agent.storageBudget .Values.storage.budget $isAgent }}
             - --storage.budget={{ . }}
             {{- end }}
             {{- if or .Values.drainTimeout (eq (toString .Values.drainTimeout) "0") }}
             - --storage.drain-timeout={{ .Values.drainTimeout }}
             {{- end }}
-            - --server.http.listen-addr={{ $host }}:12345
+            - --server.http.listen-addr={{ include "corten.listenHost" . }}:12345
             {{- if $clustered }}
             - --cluster.enabled
             - --cluster.name={{ .Release.Namespace }}/{{ $name }}
@@ -124,64 +124,7 @@ spec:
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          env:
-            {{- $fields := dict "POD_NAME" "metadata.name" "POD_IP" "status.podIP" "NODE_NAME" "spec.nodeName" }}
-            {{- if $isAgent }}
-            {{- /* Configurations written for Grafana's chart expect the node's name in HOSTNAME. */}}
-            {{- $_ := set $fields "HOSTNAME" "spec.nodeName" }}
-            {{- end }}
-            {{- if and $clustered .Values.zoneAwareScraping }}
-            {{- $_ := set $fields "POD_ZONE" "metadata.labels['topology.kubernetes.io/zone']" }}
-            {{- end }}
-            {{- range .Values.env }}
-            {{- $_ := unset $fields .name }}
-            {{- end }}
-            {{- range $variable, $path := $fields }}
-            - name: {{ $variable }}
-              valueFrom:
-                fieldRef:
-                  fieldPath: {{ $path }}
-            {{- end }}
-            {{- if and $clustered (not (include "corten.handoff" .)) }}
-            {{- /* A pinned image that predates the flag would not start with it. */}}
-            - name: CORTEN_CLUSTER_HANDOFF_TIMEOUT
-              value: 0s
-            {{- end }}
-            {{- if include "corten.keepsBacklog" . }}
-            {{- /* Here and in the hook, a pinned older image ignores the variable and hands off everything. */}}
-            - name: CORTEN_CLUSTER_STATEFULSET
-              value: {{ .Release.Namespace }}/{{ $name }}
-            {{- end }}
-            {{- /* Variables instead of flags, which a pinned older image would reject. */}}
-            {{- $limits := dict "CORTEN_STORAGE_MIN_FREE" (dig "minFree" "16%" .Values.storage | default "0%") }}
-            {{- if not $isAgent }}
-            {{- $_ := set $limits "CORTEN_STORAGE_DEFAULT_BUDGET" (include "corten.bytes" .Values.storage.size) }}
-            {{- end }}
-            {{- range .Values.env }}
-            {{- $_ := unset $limits .name }}
-            {{- end }}
-            {{- range $variable, $value := $limits }}
-            - name: {{ $variable }}
-              value: {{ $value | quote }}
-            {{- end }}
-            - name: LISTEN_HOST
-              value: {{ $host | quote }}
-            {{- if include "corten.adminAuth" . }}
-            - name: CORTEN_ADMIN_TOKEN
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "corten.adminSecret" . }}
-                  key: token
-            {{- end }}
-            {{- if eq (include "corten.adminAuth" .) "variable" }}
-            - name: CORTEN_ADMIN_PASSWORD
-              value: $(CORTEN_ADMIN_TOKEN)
-            - name: CORTEN_ADMIN_PUBLIC_PATHS
-              value: {{ append .Values.admin.auth.publicPaths "/-/ready" | uniq | join "," | quote }}
-            {{- end }}
-            {{- with .Values.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "corten.variables" . | nindent 12 }}
           {{- with .Values.envFrom }}
           envFrom: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -223,7 +166,8 @@ spec:
                   - >-
                     sleep 5; export CORTEN_CLI_UNLESS_RESTARTING=true;
                     exec corten cluster decommission --timeout={{ .Values.handoffTimeout }}
-                    --server="http://admin:$CORTEN_ADMIN_TOKEN@{{ ternary "[::1]" "127.0.0.1" .Values.ipv6 }}:12345"
+                    --server="http://{{ if .Values.ipv6 }}[::1]{{ else }}127.0.0.1{{ end }}:12345"
+                    --username=admin --password-env=CORTEN_ADMIN_TOKEN
                 {{- else }}
                 command: ["sleep", "5"]
                 {{- end }}
