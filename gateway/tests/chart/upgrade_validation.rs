@@ -9,8 +9,7 @@ use super::{CHART, HelmRelease, find_named, has_helm};
 
 const CONFIG_PATH: &str = "/etc/corten/config.alloy";
 
-const FILELOG: &str = r#"otelcol.receiver.filelog "pods" {
-  include = ["/var/log/pods/*/*/*.log"]
+const IN_PREVIEW: &str = r#"otelcol.processor.cumulativetodelta "deltas" {
   output { }
 }"#;
 
@@ -123,8 +122,8 @@ fn hook_passes_configurations_that_need_the_pods_environment() {
         json!({"config": FROM_VARIABLE, "env": indirect}),
         json!({"config": FROM_VARIABLE, "envFrom": [{"secretRef": {"name": "backend"}}]}),
         json!({"config": FROM_FILES, "extraArgs": run_flags}),
-        json!({"config": FILELOG, "extraArgs": ["--stability.level=public-preview"]}),
-        json!({"config": FILELOG, "extraArgs": ["--stability.level", "public-preview"]}),
+        json!({"config": IN_PREVIEW, "extraArgs": ["--stability.level=public-preview"]}),
+        json!({"config": IN_PREVIEW, "extraArgs": ["--stability.level", "public-preview"]}),
         json!({"config": COLLECTOR, "env": secrets, "extraArgs": ["--config.format", "otelcol"]}),
         json!({"config": listed, "extraArgs": ["--config.format=otelcol"]}),
     ] {
@@ -146,7 +145,7 @@ fn hook_fails_for_an_invalid_configuration() {
         (json!({"config": typo(FROM_VARIABLE)}), "endpont"),
         (json!({"config": typo(FROM_FILES)}), "endpont"),
         (json!({"config": FROM_VARIABLE, "env": timeout}), "soon"),
-        (json!({"config": FILELOG}), "public-preview"),
+        (json!({"config": IN_PREVIEW}), "public-preview"),
         (json!({"config": LONG_TIMEOUT}), "scrape_timeout"),
         (
             json!({"config": typo(COLLECTOR), "extraArgs": [otelcol]}),

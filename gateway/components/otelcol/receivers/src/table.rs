@@ -31,16 +31,9 @@ pub static TABLE: &[Definition] = &[
     .deferrable(),
     scraper::<receiver::docker_stats::DockerScraper>("otelcol.receiver.docker_stats"),
     component::<receiver::faro::Component>("otelcol.receiver.faro").deferrable(),
-    Definition::component::<receiver::filelog::Component>(
-        "otelcol.receiver.filelog",
-        Stability::PublicPreview,
-    )
-    .reads_logs(ReaderKind::Files),
-    Definition::component::<receiver::fluentforward::Component>(
-        "otelcol.receiver.fluentforward",
-        Stability::Experimental,
-    )
-    .deferrable(),
+    component::<receiver::filelog::Component>("otelcol.receiver.filelog")
+        .reads_logs(ReaderKind::Files),
+    component::<receiver::fluentforward::Component>("otelcol.receiver.fluentforward").deferrable(),
     component::<receiver::fluenthttp::Component>("otelcol.receiver.fluenthttp").deferrable(),
     component::<receiver::googlecloudpubsub::Component>("otelcol.receiver.googlecloudpubsub"),
     scraper::<receiver::hostmetrics::HostScraper>("otelcol.receiver.hostmetrics"),
@@ -79,16 +72,8 @@ pub static TABLE: &[Definition] = &[
     )
     .deferrable(),
     component::<receiver::statsd::Component>("otelcol.receiver.statsd").deferrable(),
-    Definition::component::<receiver::syslog::Component>(
-        "otelcol.receiver.syslog",
-        Stability::PublicPreview,
-    )
-    .deferrable(),
-    Definition::component::<receiver::tcplog::Component>(
-        "otelcol.receiver.tcplog",
-        Stability::Experimental,
-    )
-    .deferrable(),
+    component::<receiver::syslog::Component>("otelcol.receiver.syslog").deferrable(),
+    component::<receiver::tcplog::Component>("otelcol.receiver.tcplog").deferrable(),
     component::<receiver::zipkin::Component>("otelcol.receiver.zipkin").deferrable(),
 ];
 
