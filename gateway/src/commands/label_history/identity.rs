@@ -25,6 +25,10 @@ pub(super) struct ComponentIdentity {
     account: BTreeSet<u64>,
     /// The conditions for the tags that an exporter receives.
     routes: BTreeSet<u64>,
+    /// Whether the routes come from the `match` of a Fluent Bit output. `None` in the history of
+    /// 0.3.0, whose routes can be empty although the output had a `match`.
+    #[serde(default)]
+    has_match_filter: Option<bool>,
     arguments: BTreeSet<u64>,
 }
 
@@ -33,7 +37,7 @@ impl ComponentIdentity {
     pub(super) fn new(block: &Block, file: &Body, text: &str) -> Option<Self> {
         let name = block.name.dotted();
         let kind = match name.as_str() {
-            // Fluent Bit's `tail` becomes either of these, with the same offsets.
+            // With `use_loki_positions`, these two have the same offsets.
             "otelcol.receiver.filelog" => "loki.source.file",
             "otelcol.exporter.debug" | "otelcol.exporter.loki" | "otelcol.exporter.prometheus" => {
                 return None;
@@ -56,6 +60,7 @@ impl ComponentIdentity {
             kind: kind.to_owned(),
             generated_label: label.clone(),
             routes: find_routes(label, file, text),
+            has_match_filter: Some(file.blocks().any(|block| block.id() == match_filter(label))),
             ..Self::default()
         };
         identity.add_arguments(&block.body, text);
@@ -116,6 +121,7 @@ impl ComponentIdentity {
     /// Ranks `previous` as this component's predecessor, or returns `None` if it cannot be.
     pub(super) fn similarity(&self, previous: &Self) -> Option<[usize; 6]> {
         let has_same_name = self.generated_label == previous.generated_label;
+        let lacks_routes = previous.has_match_filter.is_none() && previous.routes.is_empty();
         let has_same_routes = self.routes == previous.routes;
         let shared_targets = if self.account == previous.account {
             self.targets.intersection(&previous.targets).count()
@@ -128,7 +134,8 @@ impl ComponentIdentity {
         let is_edited = if self.kind.starts_with("loki.source.") {
             has_same_name || !self.directories.is_disjoint(&previous.directories)
         } else {
-            has_same_name && has_same_routes
+            has_same_name
+                && (has_same_routes || lacks_routes && self.has_match_filter == Some(true))
         };
         let is_unchanged = self.arguments == previous.arguments;
         let is_related = is_unchanged || shared_targets > 0 || is_edited && !previous.is_removed;
@@ -154,10 +161,15 @@ impl ComponentIdentity {
     }
 }
 
+/// The ID of the filter for a Fluent Bit output's `match`.
+fn match_filter(label: &str) -> String {
+    format!("otelcol.processor.filter.{label}_match")
+}
+
 /// Finds Fluentd's routes to a label, and the filter for a Fluent Bit output's `match`.
 fn find_routes(label: &str, file: &Body, text: &str) -> BTreeSet<u64> {
     let reference = format!(".{label}.input");
-    let filter = format!("otelcol.processor.filter.{label}_match");
+    let filter = match_filter(label);
     let mut routes = BTreeSet::new();
     for component in file.blocks() {
         for block in component.body.blocks() {

@@ -195,6 +195,15 @@ impl FilePositions {
         Ok(position)
     }
 
+    /// The saved position of the path that a symbolic link points to, unless that path is being read.
+    pub fn of_link_target(&self, link: &str) -> Option<ReadPosition> {
+        let path = std::fs::read_link(link).ok()?.to_str()?.to_owned();
+        let key = TailerKey { path, rank: 0 }.number();
+        let numbers = self.positions.get(key)?;
+        Some(from_numbers(numbers))
+            .filter(|position| position.file != 0 && !self.positions.is_in_use(key))
+    }
+
     /// A tailer's committed position.
     pub(super) fn saved(&self, key: &TailerKey) -> Option<[u64; 5]> {
         self.positions.get(key.number())

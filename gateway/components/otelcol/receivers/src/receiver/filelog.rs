@@ -147,7 +147,8 @@ pub struct Arguments {
     #[attr(default)]
     resource: BTreeMap<String, String>,
     /// Whether to store offsets under the ID of the `loki.source.file` with the same label, so that
-    /// either component can replace the other. Do not run both. Specific to Corten.
+    /// either component can replace the other. Do not run both. A symbolic link without an offset
+    /// resumes at the offset of the path that it points to. Specific to Corten.
     #[attr(default = false)]
     use_loki_positions: bool,
     /// Where to start in files that already exist when the component first runs: `"end"` or
@@ -551,6 +552,7 @@ struct FilelogSource {
     /// Offsets imported from a Collector.
     known: KnownFiles,
     legacy: LegacyPositions,
+    uses_loki_positions: bool,
     filebeat: Option<FilebeatBlock>,
     inputs: FileInputs,
     first_run: u64,
@@ -654,6 +656,7 @@ impl FilelogSource {
                 ctx.id(),
             ),
             legacy,
+            uses_loki_positions: arguments.use_loki_positions,
             filebeat: arguments.filebeat.clone(),
             inputs: FileInputs::default(),
             first_run,
@@ -687,6 +690,12 @@ impl TailSource for FilelogSource {
     }
 
     fn first(&self, path: &str, _: &Labels) -> StartPosition {
+        // Pod discovery names the files in /var/log/pods, to which those in /var/log/containers link.
+        if self.uses_loki_positions
+            && let Some(position) = self.work.positions.of_link_target(path)
+        {
+            return StartPosition::At(tail::TailStart::At(position));
+        }
         if self.compression == FileCompression::None
             && let Some(offset) = self.known.offset(path)
         {
