@@ -103,7 +103,7 @@ fn convert_output_is_valid() {
 
 #[test]
 fn validate_prints_inexact_conversions() {
-    let source = "[INPUT]\nName tail\nPath /a.log\n[OUTPUT]\nName loki\nMatch *\n";
+    let source = "[INPUT]\nName tail\nPath /a.log\nParser json\n[OUTPUT]\nName loki\nMatch *\n";
     let found = corten(&["validate", "--config.format=fluentbit", "-"], source);
     let warnings = text(&found.stderr);
     assert!(found.status.success(), "{warnings}");

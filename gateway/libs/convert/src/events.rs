@@ -1,4 +1,4 @@
-//! Models the event fields of Vector and Fluent Bit with Loki labels. Each field that is used
+//! Models the event fields of Vector with Loki labels. Each field that is used
 //! downstream becomes a label named after its path, and each sink keeps only the labels that it
 //! configures.
 

@@ -141,11 +141,18 @@ impl PipelineWiring {
                 .report
                 .add(DiagnosticLevel::Inexact, None, message);
         }
+        body.append(self.into_body());
+    }
+
+    /// Returns all components.
+    pub(crate) fn into_body(self) -> BlockBody {
+        let mut body = BlockBody::default();
         let parts = [self.sources, self.transforms, self.between, self.sinks];
         parts
             .into_iter()
             .flatten()
             .for_each(|block| body.push(block));
+        body
     }
 }
 

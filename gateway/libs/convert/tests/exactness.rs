@@ -1,15 +1,6 @@
 //! Settings that have no exact equivalent must fail the conversion and name the cause.
 
-use convert::{ConversionResult, DiagnosticLevel, Exists, Format};
-
-/// For Fluent Bit, these tests cover the converter that forwards lines. The gateway's tests run
-/// the one for records.
-fn convert(format: Format, source: &str, flags: &[&str], exists: Exists) -> ConversionResult {
-    match format {
-        Format::Fluentbit => convert::convert_fluent_bit_lines(source, exists),
-        _ => convert::convert(format, source, flags, exists),
-    }
-}
+use convert::{DiagnosticLevel, Format, convert};
 
 /// Asserts that the conversion fails with `cause`, or succeeds if `cause` is empty.
 #[track_caller]
@@ -195,73 +186,6 @@ fn vector_wildcards_match_named_outputs() {
     assert_eq!(convert_with_inputs("'split.*'", true), None);
 }
 
-fn fluent_bit(input: &str, filter: &str, output: &str) -> String {
-    let filter = if filter.is_empty() {
-        String::new()
-    } else {
-        format!("[FILTER];Match *;{filter};")
-    };
-    format!("[INPUT];{input};{filter}[OUTPUT];Name loki;{output}").replace(';', "\n")
-}
-
-const TAIL: &str = "Name tail;Path /a.log";
-const RAW: &str = "Match *;Drop_Single_Key raw";
-
-#[test]
-fn fluent_bit_line_format() {
-    for (input, filter, output, cause) in [
-        (TAIL, "", RAW, ""),
-        (TAIL, "", "Match *", "line format"),
-        (TAIL, "", "Match *;Drop_Single_Key on", "line format"),
-        (&format!("{TAIL};Path_Key file"), "", RAW, "line format"),
-        (
-            &format!("{TAIL};Path_Key file"),
-            "",
-            &format!("{RAW};Label_Keys $file"),
-            "",
-        ),
-        (&format!("{TAIL};Parser json"), "", RAW, "line format"),
-        (
-            TAIL,
-            "Name modify;Set env prod",
-            &format!("{RAW};Label_Keys $env"),
-            "",
-        ),
-        (TAIL, "", &format!("{RAW};Labels tag=$TAG"), "not available"),
-    ] {
-        check(Format::Fluentbit, &fluent_bit(input, filter, output), cause);
-    }
-}
-
-#[test]
-fn fluent_bit_filters() {
-    for (filter, cause) in [
-        ("Name grep;Exclude log health", ""),
-        ("Name grep;Regex log a;Regex log b", "order of its rules"),
-        ("Name grep;Regex log (?!a)", "RE2"),
-        ("Name grep;Regex message a", "not available"),
-        ("Name modify;Set log masked", "holds the log line"),
-        ("Name modify;Rename log message", "holds the log line"),
-        ("Name modify;Set password masked", "without this change"),
-        ("Name throttle;Rate 5", "token bucket"),
-    ] {
-        check(Format::Fluentbit, &fluent_bit(TAIL, filter, RAW), cause);
-    }
-}
-
-#[test]
-fn fluent_bit_routes_by_run_time_tags() {
-    for (input, pattern, cause) in [
-        ("Name forward", "app.*", "run time"),
-        (&format!("{TAIL};Tag app.*"), "app.var.log.a*", "run time"),
-        (&format!("{TAIL};Tag app.*"), "app.*", ""),
-        (&format!("{TAIL};Tag app.*"), "other.*", ""),
-    ] {
-        let source = fluent_bit(input, "", &format!("Match {pattern};Drop_Single_Key raw"));
-        check(Format::Fluentbit, &source, cause);
-    }
-}
-
 #[test]
 fn prometheus_rules_that_remove_job() {
     for (rule, cause) in [
@@ -277,13 +201,6 @@ fn prometheus_rules_that_remove_job() {
 #[test]
 fn approximations_fail_a_conversion_but_still_run() {
     let pass = "type: filter, condition: 'true'";
-    let twice = |second| {
-        fluent_bit(
-            TAIL,
-            &format!("Name modify;Set env a;[FILTER];Match *;{second}"),
-            &format!("{RAW};Label_Keys $env"),
-        )
-    };
     let deleted = "type: remap, source: 'del(.host); .env = .host'";
     let pushed = "service: {telemetry: {metrics: {readers: [{periodic: {}}]}}}";
 
@@ -310,24 +227,9 @@ fn approximations_fail_a_conversion_but_still_run() {
             "`job`",
         ),
         (
-            Format::Fluentbit,
-            twice("Name modify;Add env b"),
-            "earlier rule",
-        ),
-        (
-            Format::Fluentbit,
-            fluent_bit(&format!("{TAIL};Skip_Long_Lines On"), "", RAW),
-            "split",
-        ),
-        (
             Format::Vector,
             vector("type: filter, condition: '.code == 500'", TEXT_SINK),
             "as strings",
-        ),
-        (
-            Format::Fluentbit,
-            fluent_bit(TAIL, "", "Match *"),
-            "line format",
         ),
         (
             Format::Vector,
@@ -341,13 +243,6 @@ fn approximations_fail_a_conversion_but_still_run() {
     ] {
         check_inexact(format, &source, cause);
     }
-
-    check(Format::Fluentbit, &twice("Name modify;Set env b"), "");
-    check(
-        Format::Fluentbit,
-        &fluent_bit(&format!("{TAIL};Skip_Long_Lines Off"), "", RAW),
-        "",
-    );
 }
 
 #[test]
@@ -389,49 +284,6 @@ fn vector_approximations() {
 }
 
 #[test]
-fn fluent_bit_approximations() {
-    let pods = "Name tail;Path /var/log/containers/*.log;multiline.parser cri";
-    let output = format!("{RAW};Label_Keys $env;auto_kubernetes_labels on");
-
-    for (input, filter, cause) in [
-        (TAIL, "Name grep;Regex log /a/i", "flags"),
-        (TAIL, "Name modify;Set env \"a b\"", "quotes"),
-        (
-            &format!("{TAIL};Buffer_Max_Size 1M"),
-            "",
-            "exceeds its buffer",
-        ),
-        (
-            &format!("{TAIL};Buffer_Chunk_Size 1M"),
-            "",
-            "exceeds its buffer",
-        ),
-        (
-            &format!("{TAIL};Multiline_Flush 9"),
-            "",
-            "`multiline_flush` is not",
-        ),
-        (&format!("{TAIL};Truncate_Long_Lines On"), "", "split"),
-        (pods, "Name kubernetes", "from the beginning"),
-        (pods, "Name kubernetes;Labels Off", "`labels` is off"),
-    ] {
-        check_inexact(
-            Format::Fluentbit,
-            &fluent_bit(input, filter, &output),
-            cause,
-        );
-    }
-
-    for (input, cause) in [
-        (TAIL, "file name"),
-        ("Name opentelemetry;profiles_support on", "profiles_support"),
-    ] {
-        let source = fluent_bit(input, "", "Match *").replace("loki", "opentelemetry");
-        check_inexact(Format::Fluentbit, &source, cause);
-    }
-}
-
-#[test]
 fn unconverted_redactions_do_not_run() {
     let remap = |program: &str, encoding: &str| {
         vector(
@@ -440,7 +292,6 @@ fn unconverted_redactions_do_not_run() {
         )
     };
     let parse = ". |= parse_json!(.message)";
-    let parsed = format!("{TAIL};Parser json");
     let otlp = "sources: {in: {type: opentelemetry}}\n\
         sinks: {out: {type: opentelemetry, inputs: [in.logs], \
         protocol: {uri: 'http://a/v1/logs', encoding: {except_fields: [password]}}}}";
@@ -456,14 +307,6 @@ fn unconverted_redactions_do_not_run() {
         (Format::Vector, remap("del(.password)", "")),
         (Format::Vector, remap(parse, "except_fields: [password]")),
         (Format::Vector, remap(parse, "only_fields: [user]")),
-        (
-            Format::Fluentbit,
-            fluent_bit(&parsed, "", "Match *;Remove_Keys password"),
-        ),
-        (
-            Format::Fluentbit,
-            fluent_bit(&parsed, "Name modify;Remove password", "Match *"),
-        ),
     ] {
         let conversion = convert(format, &source, &[], |_| true);
         assert!(conversion.runnable(false).is_none(), "{source}");
@@ -1017,13 +860,6 @@ integrations:
 }
 
 #[test]
-fn fluent_bit_rules_that_hide_no_secret_still_run() {
-    let rules = "Name modify;Add team core;Remove password";
-    let source = fluent_bit("Name kubernetes_events", rules, RAW);
-    check_inexact(Format::Fluentbit, &source, "without this change");
-}
-
-#[test]
 fn remote_write_accepts_a_header_setter_that_only_forwards_the_tenant() {
     let source = "
 extensions: {headers_setter: {headers: [{key: X-Scope-OrgID, from_context: SOURCE}]}}
@@ -1085,22 +921,5 @@ fn fluentd_ssl_verify_keeps_the_default_of_its_variable() {
         let converted = conversion.runnable(false).expect(code);
         let expected = r#"insecure_skip_verify = coalesce(sys.env("V"), "false") == "false""#;
         assert!(converted.contains(expected), "{converted}");
-    }
-}
-
-#[test]
-fn fluent_bit_stock_nginx_parser_applies_unless_it_is_redefined() {
-    let source = fluent_bit(&format!("{TAIL};Parser nginx"), "", RAW);
-    let own = "\n[PARSER]\nName nginx\nFormat regex\nRegex (?<own>.*)";
-    for (source, is_stock) in [(source.clone() + own, false), (source, true)] {
-        for conversion in [
-            convert::convert_fluent_bit_lines(&source, |_| true),
-            convert::convert(Format::Fluentbit, &source, &[], |_| true),
-        ] {
-            let report = conversion.report(false);
-            let converted = conversion.runnable(false).expect(&report);
-            assert_eq!(converted.contains("<referer>"), is_stock, "{converted}");
-            assert_eq!(report.contains("ships with"), is_stock, "{report}");
-        }
     }
 }

@@ -101,37 +101,6 @@ sinks:
 }
 
 #[test]
-fn fluent_bit_grep_and_path_key() {
-    let source = "
-[INPUT]
-    Name     tail
-    Path     /*.log
-    Path_Key source
-[FILTER]
-    Name    grep
-    Match   *
-    Exclude source debug
-[FILTER]
-    Name  grep
-    Match *
-    Regex log /^GET/
-[OUTPUT]
-    Name            loki
-    Match           tail.0
-    Labels          job=a, path=$source
-    Drop_Single_Key raw
-";
-    let test = r#"
-    inputs = {"loki.source.file.tail" = [
-        `{filename="/web.log"} GET /`,
-        `{filename="/web.log"} POST /`,
-        `{filename="/debug.log"} GET /`,
-    ]}
-    outputs = {"loki.write.loki" = [`{job="a", path="/web.log"} GET /`]}"#;
-    check("fluentbit", source, test);
-}
-
-#[test]
 fn vector_routes_and_labels_that_share_a_field() {
     let source = r#"
 sources:
@@ -156,25 +125,6 @@ sinks:
 inputs = {"loki.source.file.in" = ["app=web level=error", "app=web level=info", "app=db"]}
 outputs = {"loki.write.out" = [`{app="shop-web", plain="web"} app=web level=info`]}"#;
     check("vector", source, test);
-}
-
-#[test]
-fn fluent_bit_filters_apply_in_order_to_matching_tags() {
-    let source = "
-pipeline:
-  inputs:
-    - {name: tail, alias: web, path: /a.log, tag: app.web}
-  filters:
-    - {name: modify, match: 'app.*', set: stage prod}
-    - {name: modify, match: '*.web', rename: stage env}
-    - {name: grep, match: 'db.*', exclude: log .}
-  outputs:
-    - {name: loki, match: '*', label_keys: $env, drop_single_key: raw}
-";
-    let test = r#"
-inputs = {"loki.source.file.web" = ["line"]}
-outputs = {"loki.write.loki" = [`{env="prod"} line`]}"#;
-    check("fluentbit", source, test);
 }
 
 #[test]

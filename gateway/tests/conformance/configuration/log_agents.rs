@@ -1,5 +1,6 @@
 //! Runs the files of Fluent Bit, Fluentd and Filebeat, across edits and a switch of agents.
 
+mod fluent_bit;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod multiline;
@@ -101,7 +102,7 @@ async fn start(directory: &Path, format: &str, source: &str) -> Gateway {
         .replace(';', "\n")
         .replace("DIR", directory.to_str().unwrap());
     let format = format!("--config.format={format}");
-    let flags = [format.as_str(), "--stability.level=experimental"];
+    let flags = [format.as_str()];
     let environment = [
         ("TZ", "UTC"),
         ("AWS_ACCESS_KEY_ID", "test"),
@@ -417,7 +418,7 @@ fn fluent_bit_plugins_convert_to_valid_components() {
         .runnable(false)
         .unwrap_or_else(|| panic!("{}", conversion.report(false)));
     let diagnostics = corten::app::check(
-        corten::graph::Stability::Experimental,
+        corten::graph::Stability::GenerallyAvailable,
         &[syntax::SourceFile::new("", text)],
     );
     assert!(!diagnostics.has_errors(), "{diagnostics:?}");

@@ -4,23 +4,46 @@ use super::settings::{
     expand_template, field_matches, is_on, match_condition, plugin_name, record_field,
     reject_plugin, split_words,
 };
-use super::{kubernetes, modify, multiline, outputs, parsers};
-use crate::fluentd::{
-    ComponentList, NextInputs,
-    directive::Directive,
-    statements::{StatementGroup, TAG, member_path},
+use super::{kubernetes, modify, multiline, outputs, parsers, tags::InputTags, throttle};
+use crate::{
+    fluentd::{
+        ComponentList, NextInputs,
+        directive::Directive,
+        statements::{StatementGroup, TAG, member_path},
+    },
+    report::DiagnosticLevel,
 };
 
-/// Adds all filters before `exporters`. Records with a rewritten tag go to `restart`; without it,
+/// Returns the filters that records with these tags can reach. The others need no equivalent.
+pub(super) fn select_reachable<'a>(root: &'a Directive, tags: &[InputTags]) -> Vec<&'a Directive> {
+    let is_matched = |filter: &Directive| tags.iter().any(|tag| tag.may_match(filter));
+    let mut filters = root.sections(&["filter"]);
+    let has_other_tags = filters
+        .iter()
+        .any(|filter| plugin_name(filter) == "rewrite_tag" && is_matched(filter));
+    filters.retain(|filter| {
+        let is_reachable = has_other_tags || is_matched(filter);
+        if !is_reachable {
+            let name = plugin_name(filter);
+            let message = format!("the `{name}` filter is ignored: it matches no log input's tag");
+            filter.skip(DiagnosticLevel::Warning, &message);
+        }
+        is_reachable
+    });
+    filters
+}
+
+/// Adds `filters` before `exporters`. Records with a rewritten tag go to `restart`; without it,
 /// tags are not rewritten.
 pub(super) fn add_all(
     root: &Directive,
+    filters: &[&Directive],
     exporters: &[String],
     restart: Option<&[String]>,
     components: &mut ComponentList,
 ) -> NextInputs {
     let mut next = exporters.to_vec();
-    for filter in root.sections(&["filter"]).into_iter().rev() {
+    for &filter in filters.iter().rev() {
         let name = plugin_name(filter);
         let label = components.unique(crate::body::block_label(&format!("{name}_filter")));
         let mut group = StatementGroup::default();
@@ -32,10 +55,9 @@ pub(super) fn add_all(
             "kubernetes" => {
                 next = kubernetes::convert(root, filter, &label, next, components);
             }
-            "modify" => modify::convert_modify(filter, &mut group),
+            "modify" | "record_modifier" => modify::convert(filter, &mut group),
             "nest" => modify::convert_nest(filter, &mut group),
             "parser" => convert_parser(root, filter, &mut group),
-            "record_modifier" => modify::convert_record_modifier(filter, &mut group),
             "rewrite_tag" => {
                 if let Some(restart) = restart {
                     let emitted = convert_rewrite_tag(filter, &mut group);
@@ -46,8 +68,9 @@ pub(super) fn add_all(
                     );
                 }
             }
-            "stdout" => branches = outputs::convert(filter, &label, components),
+            "stdout" => branches = outputs::convert(root, filter, &label, components),
             "multiline" => next = multiline::convert(root, filter, next, components),
+            "throttle" => next = throttle::convert(filter, &label, next, components),
             _ => reject_plugin(filter, "rewrite it as an `otelcol.processor.transform`"),
         }
         next = components.add_statements(&label, &[group], next);
@@ -67,18 +90,22 @@ fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
         field_matches(filter, kind, key, pattern)
     };
 
-    if matches!(operator.as_str(), "and" | "or")
-        && let Some((kind, _)) = rules.first()
-    {
-        if rules.iter().any(|(other, _)| other != kind) {
-            filter.reject("logical_op", "it cannot combine `regex` with `exclude`");
+    if matches!(operator.as_str(), "and" | "or") {
+        if rules.windows(2).any(|pair| pair[0].0 != pair[1].0) {
+            filter.approximate(
+                "logical_op",
+                "Fluent Bit cannot combine `regex` with `exclude`, so each kind applies separately",
+            );
         }
-        let tests: Vec<_> = rules.iter().map(test).collect();
-        let negation = if *kind == "regex" { "not " } else { "" };
-        return group.drop_if(&format!(
-            "{negation}({})",
-            tests.join(&format!(" {operator} "))
-        ));
+        for (kind, negation) in [("regex", "not "), ("exclude", "")] {
+            let of_kind = rules.iter().filter(|rule| rule.0 == kind);
+            let tests: Vec<_> = of_kind.map(test).collect();
+            if !tests.is_empty() {
+                let joined = tests.join(&format!(" {operator} "));
+                group.drop_if(&format!("{negation}({joined})"));
+            }
+        }
+        return;
     }
 
     for rule in &rules {

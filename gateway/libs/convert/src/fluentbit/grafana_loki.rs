@@ -1,12 +1,16 @@
 //! Converts Grafana's `grafana-loki` output plugin.
 
-use super::settings::{is_on, split_list};
+use super::{
+    loki::{LABELS, hint_labels},
+    settings::{is_on, split_list},
+};
 use crate::{
-    body::{BlockBody, list, quote},
+    body::{BlockBody, quote},
     events::label_name,
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
+        loki::add_bridge,
         statements::{StatementGroup, member_path},
         strings::{alloy_expression, is_dynamic, ottl_literal},
     },
@@ -22,8 +26,6 @@ pub(super) fn convert(
         "batchwait batchsize loglevel timeout minbackoff maxbackoff maxretries buffer* dque*",
         "it only tunes the plugin's client",
     );
-    output.require("lineformat", "json");
-    output.require("autokuberneteslabels", "false");
 
     let names = set_labels(output, group);
     for key in [
@@ -36,7 +38,16 @@ pub(super) fn convert(
     }
     group.drop_if("Len(body) == 0");
 
-    let line = group.variable(&["String(FluentExpandJSON(body))"]);
+    let is_json = output
+        .constant("lineformat")
+        .is_none_or(|format| format.eq_ignore_ascii_case("json"));
+    let line = group.variable(&[if is_json {
+        "String(FluentExpandJSON(body))"
+    } else {
+        output.require("lineformat", "key_value");
+        output.approximate("lineformat", "nested values are written as JSON");
+        r#"ToKeyValueString(body, "=", " ", true)"#
+    }]);
     if is_on(output, "dropsinglekey", true) {
         group.set_if(
             &line,
@@ -58,7 +69,8 @@ pub(super) fn convert(
     );
     let mut writer = BlockBody::default();
     writer.block("endpoint", endpoint);
-    crate::fluentd::loki::add_writer(label, writer, &names, components)
+    let next = components.add("loki.write", label, writer);
+    add_bridge(label, &names, next, components)
 }
 
 /// The plugin reads only the first occurrence of a setting, and does not trim the names.
@@ -73,17 +85,15 @@ fn list_fields<'a>(output: &'a Directive, key: &str) -> Vec<&'a str> {
 /// Returns the names of the labels.
 fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     let mut names = Vec::new();
+    group.set(LABELS, "{}");
     let selector = output.text("labels").unwrap_or(r#"{job="fluent-bit"}"#);
     for matcher in split_list(selector.trim_matches(['{', '}'])) {
-        let pair = matcher.split_once('=').and_then(|(name, value)| {
-            Some((
-                name.trim(),
-                value.trim().strip_prefix('"')?.strip_suffix('"')?,
-            ))
-        });
+        let pair = matcher
+            .split_once('=')
+            .map(|(name, value)| (name.trim(), value.trim().trim_matches('"')));
         match pair.filter(|(name, value)| !is_dynamic(name) && !value.contains('\\')) {
             Some((name, value)) => {
-                group.set(&member_path("attributes", name), &ottl_literal(value));
+                group.set(&member_path(LABELS, name), &ottl_literal(value));
                 names.push(name.to_owned());
             }
             None => output.reject(
@@ -93,20 +103,37 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
         }
     }
 
+    if is_on(output, "autokuberneteslabels", false) {
+        add_pod_labels(group);
+    }
+
     for key in list_fields(output, "labelkeys")
         .into_iter()
         .filter(|key| label_name(key) == *key)
     {
         let field = member_path("body", key);
         group.set_if(
-            &member_path("attributes", key),
+            &member_path(LABELS, key),
             &format!(r#"Format("%v", [{field}])"#),
             &format!("{field} != nil"),
         );
         names.push(key.to_owned());
     }
 
-    let quoted: Vec<_> = names.iter().map(|name| quote(name)).collect();
-    group.set(r#"attributes["loki.attribute.labels"]"#, &list(&quoted));
+    hint_labels(group);
     names
+}
+
+/// Adds the pod's labels, and its other metadata apart from IDs and annotations.
+fn add_pod_labels(group: &mut StatementGroup) {
+    let metadata = group.variable(&[
+        r#"Filter(body["kubernetes"], (key, value) => IsString(value) and key != "docker_id" and key != "pod_id")"#,
+    ]);
+    group.push(format!(
+        r#"merge_maps({metadata}, body["kubernetes"]["labels"], "upsert")"#
+    ));
+    group.push(format!(
+        r#"replace_all_patterns({metadata}, "key", "[^A-Za-z0-9_]", "_")"#
+    ));
+    group.push(format!(r#"merge_maps({LABELS}, {metadata}, "upsert")"#));
 }

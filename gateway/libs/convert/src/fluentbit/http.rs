@@ -1,15 +1,18 @@
-//! Converts the `http` and `opentelemetry` outputs.
+//! Converts the `http` output, and the settings that all HTTP outputs share.
 
 use super::{
     modify::prepend_field,
     outputs::format_date,
-    settings::{base_url, client_tls, is_on, record_field, split_words},
+    settings::{base_url, client_tls, split_words},
 };
 use crate::{
     body::{BlockBody, quote},
     fluentd::{
-        ComponentList, NextInputs, directive::Directive, http_output::add_basic_auth,
-        statements::StatementGroup, strings::alloy_expression,
+        ComponentList, NextInputs,
+        directive::Directive,
+        http_output::add_basic_auth,
+        statements::StatementGroup,
+        strings::{alloy_expression, is_dynamic},
     },
     table::sorted_object,
 };
@@ -47,85 +50,13 @@ pub(super) fn convert_json(
     body.set("framing", quote(framing));
     body.set("content_type", alloy_expression(content_type));
     let url = build_url(output, output.text("uri").unwrap_or("/"));
-    body.block("client", build_client(output, &url, label, components));
+    let mut client = build_client(output, &url, label, components);
+    client.block("tls", client_tls(output));
+    body.block("client", client.without_empty_blocks());
     components.add("otelcol.exporter.httplog", label, body)
 }
 
-pub(super) fn convert_otlp(
-    output: &Directive,
-    label: &str,
-    group: &mut StatementGroup,
-    components: &mut ComponentList,
-) -> NextInputs {
-    output.require("grpc", "off");
-    output.ignore("http2 batch_size", "it only tunes Fluent Bit's client");
-    output.ignore(
-        "add_label metrics_uri traces_uri profiles_uri",
-        "it does not apply to logs",
-    );
-
-    group.push("keep_keys(attributes, [])");
-    group.set("observed_time_unix_nano", "0");
-    for (key, default, path) in [
-        (
-            "logs_severity_text_message_key",
-            "SeverityText",
-            "severity_text",
-        ),
-        (
-            "logs_severity_number_message_key",
-            "SeverityNumber",
-            "severity_number",
-        ),
-        ("logs_span_id_message_key", "SpanId", "span_id.string"),
-        ("logs_trace_id_message_key", "TraceId", "trace_id.string"),
-    ] {
-        group.set(
-            path,
-            &record_field(output, key, output.constant(key).unwrap_or(default)).path(),
-        );
-    }
-    select_body(output, group);
-
-    let mut body = BlockBody::default();
-    body.set(
-        "logs_endpoint",
-        alloy_expression(&build_url(
-            output,
-            output.text("logs_uri").unwrap_or("/v1/logs"),
-        )),
-    );
-    body.block(
-        "client",
-        build_client(output, &base_url(output, "80"), label, components),
-    );
-    components.add("otelcol.exporter.otlphttp", label, body)
-}
-
-/// The body is the first of the configured fields that exists, or else the whole record.
-fn select_body(output: &Directive, group: &mut StatementGroup) {
-    const KEY: &str = "logs_body_key";
-
-    let mut rules = output.rules(&[KEY]);
-    if rules.is_empty() {
-        rules = vec![(KEY, "log"), (KEY, "message")];
-    }
-
-    let selected = group.variable(&[]);
-    for (_, accessor) in rules {
-        let field = record_field(output, KEY, accessor);
-        let candidate = group.variable(&[]);
-        group.set_if(&candidate, &field.path(), &format!("{selected} == nil"));
-        group.push(format!("{} where {candidate} != nil", field.deletion()));
-        group.set(&selected, &candidate);
-    }
-    if is_on(output, "logs_body_key_attributes", false) {
-        group.set_if("attributes", "body", &format!("{selected} != nil"));
-    }
-    group.set("body", &selected);
-}
-
-fn build_url(output: &Directive, path: &str) -> String {
+pub(super) fn build_url(output: &Directive, path: &str) -> String {
     let separator = if path.starts_with(['/', '\0']) {
         ""
     } else {
@@ -141,7 +72,24 @@ fn list_headers(output: &Directive) -> impl Iterator<Item = [&str; 2]> {
         .map(|(_, header)| split_words(header))
 }
 
-fn build_client(
+fn convert_headers(output: &Directive) -> Vec<(String, String)> {
+    list_headers(output)
+        .map(|[name, value]| (name.to_owned(), alloy_expression(value)))
+        .collect()
+}
+
+/// The arguments for basic authentication, which are empty without a user.
+fn convert_credentials(output: &Directive) -> BlockBody {
+    if output.text("http_user").is_none() {
+        output.ignore("http_passwd", "`http_user` is not set");
+        return BlockBody::default();
+    }
+    output.ignore("bearer_token", "`http_user` is set");
+    output.arguments(&[("http_user", "username"), ("http_passwd", "password")])
+}
+
+/// The `client` block of an OpenTelemetry exporter, without `tls`.
+pub(super) fn build_client(
     output: &Directive,
     url: &str,
     label: &str,
@@ -153,20 +101,56 @@ fn build_client(
     );
     let mut client = output.arguments(&[("proxy", "proxy_url")]);
     client.set("endpoint", alloy_expression(url));
+
+    let compression = output.text("compress").unwrap_or_default();
+    let codec = ["gzip", "snappy", "zstd"]
+        .into_iter()
+        .find(|codec| compression.eq_ignore_ascii_case(codec));
     client.set(
         "compression",
-        alloy_expression(output.text("compress").unwrap_or("none")),
+        alloy_expression(if is_dynamic(compression) {
+            compression
+        } else {
+            codec.unwrap_or("none")
+        }),
     );
 
-    let headers =
-        list_headers(output).map(|[name, value]| (name.to_owned(), alloy_expression(value)));
-    client.set("headers", sorted_object(headers.collect()));
-    add_basic_auth(
-        label,
-        output.arguments(&[("http_user", "username"), ("http_passwd", "password")]),
-        &mut client,
-        components,
+    let credentials = convert_credentials(output);
+    let mut headers = convert_headers(output);
+    if let Some(token) = output
+        .text("bearer_token")
+        .filter(|_| credentials.is_empty())
+    {
+        let value = alloy_expression(&format!("Bearer {token}"));
+        headers.push(("Authorization".to_owned(), value));
+    }
+    client.set("headers", sorted_object(headers));
+    add_basic_auth(label, credentials, &mut client, components);
+    client
+}
+
+/// The `endpoint` block of `loki.write` or `prometheus.remote_write`.
+pub(super) fn build_endpoint(output: &Directive, url: &str) -> BlockBody {
+    output.ignore(
+        "compress compression",
+        "requests are compressed with Snappy",
     );
-    client.block("tls", client_tls(output));
-    client.without_empty_blocks()
+    output.ignore(
+        "log_response_payload",
+        "rejected data is stored as dead letters with the backend's response",
+    );
+
+    let mut endpoint = BlockBody::default();
+    endpoint.set("url", alloy_expression(url));
+    let headers = convert_headers(output);
+    if !headers.is_empty() {
+        endpoint.set("headers", sorted_object(headers));
+    }
+    let credentials = convert_credentials(output);
+    if credentials.is_empty() {
+        endpoint.append(output.arguments(&[("bearer_token", "bearer_token")]));
+    }
+    endpoint.block("basic_auth", credentials);
+    endpoint.block("tls_config", client_tls(output));
+    endpoint.without_empty_blocks()
 }

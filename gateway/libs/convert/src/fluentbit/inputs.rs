@@ -1,7 +1,9 @@
-//! Converts `[INPUT]` sections.
+//! Converts the `[INPUT]` sections that produce logs.
 
 use super::settings::{is_on, plugin_name, reject_plugin};
-use super::{kafka, parsers, tail};
+use super::{
+    LabelledPlugin, kafka, kubernetes_events, metrics::SignalRouter, otlp, parsers, tags, tail,
+};
 use crate::{
     body::{BlockBody, quote},
     fluentd::{
@@ -13,19 +15,19 @@ use crate::{
     report::DiagnosticLevel,
 };
 
-/// `index` is the position among the inputs, which is part of the default tag.
 pub(super) fn convert(
     root: &Directive,
-    input: &Directive,
-    index: usize,
-    label: &str,
+    plugin: &LabelledPlugin<'_>,
     next: NextInputs,
+    router: &mut SignalRouter<'_>,
     components: &mut ComponentList,
 ) {
+    let (input, label) = (plugin.settings, plugin.label.as_str());
     let name = plugin_name(input);
     let mut group = StatementGroup::default();
-    let tag = ottl_literal(input.text("tag").unwrap_or(&format!("{name}.{index}")));
+    let tag = ottl_literal(&tags::input_tag(plugin, "logs"));
     match name.as_str() {
+        "opentelemetry" => return otlp::convert_input(plugin, &tag, next, router, components),
         "forward" if input.text("tag").is_none() => {}
         "http" => {
             group.push(format!(r#"replace_pattern({TAG}, "[^A-Za-z0-9_.]", "_")"#));
@@ -43,7 +45,7 @@ pub(super) fn convert(
         "time_unix_nano == 0",
     );
 
-    let (component, mut body) = match name.as_str() {
+    let (component, body) = match name.as_str() {
         "tail" => (
             "otelcol.receiver.filelog",
             tail::convert(root, input, &mut group),
@@ -63,6 +65,10 @@ pub(super) fn convert(
         "kafka" => (
             "otelcol.receiver.kafka",
             kafka::convert_input(input, &mut group),
+        ),
+        "kubernetes_events" => (
+            "loki.source.kubernetes_events",
+            kubernetes_events::convert(input, &mut group),
         ),
         "syslog" => (
             "otelcol.receiver.syslog",
@@ -84,19 +90,35 @@ pub(super) fn convert(
     group.push(r#"keep_keys(attributes, ["fluent.tag", "fluent.drop", "fluent.unparsed"])"#);
 
     let next = components.add_statements(&format!("{label}_input"), &[group], next);
-    if name == "systemd" {
-        components.add_before("otelcol.receiver.loki", label, BlockBody::default(), &next);
-        body.set(
-            "forward_to",
-            format!("[otelcol.receiver.loki.{label}.receiver]"),
-        );
-        components.add(component, label, body);
-    } else {
-        components.add_before(component, label, body, &next);
+    if component.starts_with("loki.") {
+        add_line_source(component, label, body, &next, components);
+        return;
     }
+    if name == "tail"
+        && let Some(stages) = tail::queued_line_stages(root, input)
+    {
+        add_line_source("loki.process", label, stages, &next, components);
+    }
+    components.add_before(component, label, body, &next);
 }
 
-fn build_listener(input: &Directive, argument: &str, default_port: &str) -> BlockBody {
+/// Adds a component that emits Loki entries, and their conversion to log records.
+fn add_line_source(
+    component: &str,
+    label: &str,
+    mut body: BlockBody,
+    next: &[String],
+    components: &mut ComponentList,
+) {
+    components.add_before("otelcol.receiver.loki", label, BlockBody::default(), next);
+    body.set(
+        "forward_to",
+        format!("[otelcol.receiver.loki.{label}.receiver]"),
+    );
+    components.add(component, label, body);
+}
+
+pub(super) fn build_listener(input: &Directive, argument: &str, default_port: &str) -> BlockBody {
     let host = input
         .text("listen")
         .or(input.text("host"))
@@ -121,6 +143,10 @@ fn build_listener(input: &Directive, argument: &str, default_port: &str) -> Bloc
 }
 
 fn convert_forward(input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    input.ignore(
+        "tag_from_uri tag_key raw_traces profiles_support successful_response_code http2",
+        "Fluent Bit has it only in HTTP inputs",
+    );
     if let Some(prefix) = input.text("tag_prefix") {
         group.set(
             TAG,
@@ -157,6 +183,8 @@ fn convert_tcp(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn convert_syslog(root: &Directive, input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    input.ignore("format", "the framing is detected automatically");
+    input.ignore("unix_perm", "it applies only to Unix sockets");
     let record = parsers::add_parse_statements(root, input, "body", group);
     group.fail_if(&format!("{record} == nil"));
     if let Some(key) = input.text("raw_message_key") {
@@ -192,7 +220,7 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
         .eq_ignore_ascii_case("or")
         && has_several_fields
     {
-        input.reject(
+        input.approximate(
             "systemd_filter",
             "different fields are combined with AND; use one input for each field",
         );

@@ -32,7 +32,10 @@ pub(super) fn convert(
         .constant("kube_tag_prefix")
         .is_some_and(|prefix| !prefix.ends_with("var.log.containers."))
     {
-        filter.reject("kube_tag_prefix", "it must end in `var.log.containers.`");
+        filter.approximate(
+            "kube_tag_prefix",
+            "records get metadata only if their tag ends in a path in `/var/log/containers` or `/var/log/pods`",
+        );
     }
     if is_on(filter, "k8s-logging.parser", false) {
         filter.report(
@@ -64,6 +67,12 @@ pub(super) fn convert(
     merge_log(root, filter, &mut fields);
     fields.set(POD, &pod);
     let next = components.add_statements(&format!("{label}_record"), &[fields], next);
+
+    filter.report_unread(
+        DiagnosticLevel::Inexact,
+        "records get the pod's names, ID, address, node, labels and annotations",
+        |_, _| true,
+    );
 
     let mut lookup = Directive::default();
     for (key, value) in [

@@ -1,18 +1,23 @@
 //! Converts the `loki` output.
 
-use super::settings::{base_url, client_tls, expand_template, is_on, record_field};
+use super::http::build_endpoint;
+use super::settings::{base_url, expand_template, is_on, record_field};
 use crate::{
-    body::{BlockBody, quote},
+    body::{BlockBody, list, quote},
     events::label_name,
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
+        loki::{add_bridge, forward_to},
         statements::{StatementGroup, member_path},
         strings::{alloy_expression, is_dynamic, ottl_literal},
     },
 };
 
-const LABELS: &str = r#"cache["labels"]"#;
+pub(super) const LABELS: &str = r#"cache["labels"]"#;
+
+/// The label that carries the value of `tenant_id_key` to `stage.tenant`.
+const TENANT_LABEL: &str = "fluent_tenant";
 
 pub(super) fn convert(
     output: &Directive,
@@ -20,30 +25,58 @@ pub(super) fn convert(
     group: &mut StatementGroup,
     components: &mut ComponentList,
 ) -> NextInputs {
-    output.ignore("compress", "requests are compressed with Snappy");
+    output.ignore(
+        "tenant_id_key_error_handling",
+        "each tenant has its own queue",
+    );
+    let tenant = output
+        .constant("tenant_id_key")
+        .map(|key| group.variable(&[&record_field(output, "tenant_id_key", key).path()]));
     let names = set_labels(output, group);
+    if let Some(tenant) = &tenant {
+        let label = member_path(LABELS, TENANT_LABEL);
+        group.push(format!("delete_key({LABELS}, {})", quote(TENANT_LABEL)));
+        group.set_if(&label, tenant, &format!("IsString({tenant})"));
+    }
+    hint_labels(group);
     for accessor in output.array("remove_keys") {
         group.push(record_field(output, "remove_keys", &accessor).deletion());
     }
     format_line(output, group);
 
-    let mut endpoint =
-        output.arguments(&[("tenant_id", "tenant_id"), ("bearer_token", "bearer_token")]);
-    endpoint.set(
-        "url",
-        alloy_expression(
-            &(base_url(output, "3100") + output.text("uri").unwrap_or("/loki/api/v1/push")),
-        ),
-    );
-    endpoint.block(
-        "basic_auth",
-        output.arguments(&[("http_user", "username"), ("http_passwd", "password")]),
-    );
-    endpoint.block("tls_config", client_tls(output));
-
+    let url = base_url(output, "3100") + output.text("uri").unwrap_or("/loki/api/v1/push");
+    let mut endpoint = output.arguments(&[("tenant_id", "tenant_id")]);
+    endpoint.append(build_endpoint(output, &url));
     let mut writer = BlockBody::default();
     writer.block("endpoint", endpoint);
-    crate::fluentd::loki::add_writer(label, writer.without_empty_blocks(), &names, components)
+
+    let mut next = components.add("loki.write", label, writer);
+    if tenant.is_some() {
+        let process = build_tenant_stages(&next);
+        next = components.add("loki.process", &format!("{label}_tenant"), process);
+    }
+    add_bridge(label, &names, next, components)
+}
+
+fn build_tenant_stages(next: &[String]) -> BlockBody {
+    let mut tenant = BlockBody::default();
+    tenant.set("label", quote(TENANT_LABEL));
+    let mut removal = BlockBody::default();
+    removal.set("values", list(&[quote(TENANT_LABEL)]));
+
+    let mut process = forward_to(next);
+    process.block("stage.tenant", tenant);
+    process.block("stage.label_drop", removal);
+    process
+}
+
+/// Makes the members of [`LABELS`] the labels of the stream.
+pub(super) fn hint_labels(group: &mut StatementGroup) {
+    group.push(format!(r#"merge_maps(attributes, {LABELS}, "upsert")"#));
+    group.set(
+        r#"attributes["loki.attribute.labels"]"#,
+        &format!("Keys({LABELS})"),
+    );
 }
 
 /// Moves fields to labels, and returns the names of the configured labels.
@@ -61,8 +94,9 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     for (key, rules) in output.rules(&["labels", "label_keys"]) {
         for rule in super::settings::split_list(rules) {
             let derived = rule.replace("['", "_").replace("']", "").replace('$', "");
-            let (name, template) = rule.split_once('=').unwrap_or((&derived, rule));
-            if is_dynamic(name) || !rule.contains(['=', '$']) {
+            let accessor = format!("${}", rule.trim_start_matches('$'));
+            let (name, template) = rule.split_once('=').unwrap_or((&derived, &accessor));
+            if is_dynamic(name) {
                 output.reject(
                     key,
                     "expected `name=value` with a constant name, or a record accessor",
@@ -99,11 +133,6 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
         LABELS,
         r#"{"job": "fluent-bit"}"#,
         &format!("Len({LABELS}) == 0"),
-    );
-    group.push(format!(r#"merge_maps(attributes, {LABELS}, "upsert")"#));
-    group.set(
-        r#"attributes["loki.attribute.labels"]"#,
-        &format!("Keys({LABELS})"),
     );
     names
 }

@@ -1,6 +1,6 @@
 //! Converts the filters that add, remove and move fields.
 
-use super::settings::{field_matches, record_field, split_words};
+use super::settings::{field_matches, plugin_name, record_field, split_words};
 use crate::{
     body::quote,
     events::escape_regex,
@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-const OPERATIONS: [&str; 10] = [
+const OPERATIONS: [&str; 12] = [
     "set",
     "add",
     "add_if_not_present",
@@ -23,6 +23,8 @@ const OPERATIONS: [&str; 10] = [
     "hard_rename",
     "copy",
     "hard_copy",
+    "move_to_start",
+    "move_to_end",
 ];
 
 /// Adds a first field. If the record has the same key, its value wins, as in Fluent Bit's JSON.
@@ -32,7 +34,16 @@ pub(super) fn prepend_field(key: &str, value: &str, group: &mut StatementGroup) 
     group.set("body", &record);
 }
 
-pub(super) fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
+/// Converts `modify` and `record_modifier`. Their rules have distinct names, so each accepts both.
+pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
+    convert_modify(filter, group);
+    convert_record_modifier(filter, group);
+    if plugin_name(filter) == "record_modifier" {
+        group.drop_if("Len(body) == 0");
+    }
+}
+
+fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
     let mut conditions = Vec::from_iter(group.condition.take());
     conditions.extend(
         filter
@@ -63,6 +74,19 @@ pub(super) fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
                     ottl_literal(key)
                 ),
             ),
+            "move_to_start" | "move_to_end" => {
+                let negation = if operation == "move_to_end" {
+                    "not "
+                } else {
+                    ""
+                };
+                let first = group.variable(&[&format!(
+                    "Filter(body, (key, value) => {negation}HasPrefix(key, {}))",
+                    ottl_literal(key)
+                )]);
+                group.push(format!(r#"merge_maps({first}, body, "upsert")"#));
+                group.set("body", &first);
+            }
             "remove_regex" => {
                 if let Some(regex) = ruby_regex(filter, operation, key) {
                     group.push(format!("delete_matching_keys(body, {})", quote(&regex)));
@@ -136,7 +160,7 @@ fn match_keys(filter: &Directive, settings: &[&str]) -> Option<String> {
     (!patterns.is_empty()).then(|| patterns.join("|"))
 }
 
-pub(super) fn convert_record_modifier(filter: &Directive, group: &mut StatementGroup) {
+fn convert_record_modifier(filter: &Directive, group: &mut StatementGroup) {
     for (function, settings) in [
         ("delete_matching_keys", &["remove_key"][..]),
         ("keep_matching_keys", &["allowlist_key", "whitelist_key"]),
@@ -156,7 +180,6 @@ pub(super) fn convert_record_modifier(filter: &Directive, group: &mut StatementG
     if let Some(key) = filter.text("uuid_key") {
         group.set(&member_path("body", key), "UUID()");
     }
-    group.drop_if("Len(body) == 0");
 }
 
 pub(super) fn convert_nest(filter: &Directive, group: &mut StatementGroup) {

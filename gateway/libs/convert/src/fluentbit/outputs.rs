@@ -4,7 +4,7 @@ use super::settings::{
     base_url, client_tls, expand_template, is_on, match_condition, plugin_name, record_field,
     reject_plugin,
 };
-use super::{elasticsearch, grafana_loki, http, kafka, loki, modify::prepend_field};
+use super::{elasticsearch, grafana_loki, http, kafka, loki, metrics, modify::prepend_field, otlp};
 use crate::{
     body::{BlockBody, list, quote},
     fluentd::{
@@ -20,13 +20,23 @@ use crate::{
 
 const PATH_ATTRIBUTE: &str = "fluent.path";
 
+/// Returns the inputs for log records.
 pub(super) fn convert(
+    root: &Directive,
     output: &Directive,
     label: &str,
     components: &mut ComponentList,
 ) -> NextInputs {
     let mut group = StatementGroup::default();
     let mut condition = match_condition(output);
+    let name = plugin_name(output);
+    let inputs = root.sections(&["input"]);
+    if name.ends_with("loki") && inputs.iter().any(|it| plugin_name(it) == "opentelemetry") {
+        // `otelcol.exporter.loki` would derive labels from these.
+        group.push("keep_keys(resource.attributes, [])");
+        group.set("severity_number", "0");
+    }
+
     let mut add = |kind: &str, body: BlockBody| {
         components.add(
             &format!("otelcol.exporter.{kind}"),
@@ -34,13 +44,22 @@ pub(super) fn convert(
             body.without_empty_blocks(),
         )
     };
-    let exporter = match plugin_name(output).as_str() {
+    let exporter = match name.as_str() {
         "es" | "opensearch" => elasticsearch::convert(output, label, &mut group, components),
         "file" => add("logfile", convert_file(output, &mut group)),
         "forward" => add("fluentforward", convert_forward(output, &mut group)),
         "grafana-loki" => grafana_loki::convert(output, label, &mut group, components),
         "http" => http::convert_json(output, label, &mut group, components),
-        "opentelemetry" => http::convert_otlp(output, label, &mut group, components),
+        "opentelemetry" => otlp::convert_output(output, label, &mut group, components),
+        "prometheus_exporter" => {
+            output.skip(DiagnosticLevel::Inexact, "the port of the `prometheus_exporter` output is not opened: Corten exposes its own metrics at `/metrics` on `--server.http.listen-addr`");
+            return Vec::new();
+        }
+        "prometheus_remote_write" => {
+            let body = metrics::convert_remote_write(output);
+            components.add("prometheus.remote_write", label, body);
+            return Vec::new();
+        }
         "kafka" => kafka::convert_output(output, label, &mut group, components),
         "loki" => loki::convert(output, label, &mut group, components),
         "s3" => add("s3logs", convert_s3(output, &mut group)),
@@ -58,6 +77,10 @@ pub(super) fn convert(
             add("debug", body)
         }
         "null" => {
+            output.skip(
+                DiagnosticLevel::Info,
+                "the `null` output discards its records",
+            );
             condition = Some("false".to_owned());
             Vec::new()
         }
@@ -70,6 +93,9 @@ pub(super) fn convert(
         }
     };
 
+    if inputs.into_iter().all(metrics::is_input) {
+        return Vec::new();
+    }
     let next = components.add_statements(&format!("{label}_output"), &[group], exporter);
     let Some(condition) = condition else {
         return next;

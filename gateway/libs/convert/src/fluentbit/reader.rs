@@ -1,10 +1,10 @@
 //! Reads a classic or YAML file, and the files that it refers to, into one list of sections.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, env};
 
 use crate::{
     body::quote,
-    fluentd::{directive::Directive, includes::IncludedFiles},
+    fluentd::{directive::Directive, includes::IncludedFiles, strings::is_dynamic},
     report::DiagnosticLevel,
     yaml::{SyntaxError, YamlNode},
 };
@@ -17,6 +17,8 @@ const VALUE_BYTES_MAX: usize = 1 << 20;
 struct SectionReader<'a, 'b> {
     files: &'a mut IncludedFiles<'b>,
     variables: HashMap<String, String>,
+    /// The current values of the expressions that read the environment.
+    environment: HashMap<String, String>,
     root: Directive,
     depth: usize,
 }
@@ -25,6 +27,7 @@ pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directiv
     let mut reader = SectionReader {
         files,
         variables: HashMap::new(),
+        environment: HashMap::new(),
         root: Directive::new("", String::new(), 1),
         depth: 0,
     };
@@ -135,8 +138,8 @@ impl SectionReader<'_, '_> {
                 let (name, value) = value
                     .split_once('=')
                     .ok_or_else(|| SyntaxError::new(line, "expected `@SET NAME=VALUE`"))?;
-                self.variables
-                    .insert(name.trim().to_owned(), self.expand(line, value.trim())?);
+                let value = self.expand(line, value.trim())?;
+                self.variables.insert(name.trim().to_owned(), value);
             } else {
                 self.add_setting(line, key, value)?;
             }
@@ -177,6 +180,7 @@ impl SectionReader<'_, '_> {
                         let words = ["state", "regex", "next_state"].map(|key| format!("\"{}\"", value.text_of(key)));
                         self.add_setting(value.line, "rule", &words.join(" "))?;
                     }
+                    None if value.children().next().is_none() => {}
                     None => self.root.report_line(DiagnosticLevel::Error, setting.line, format!("`{}` is not converted: nested settings are not supported; rewrite processors as filters", setting.key)),
                 }
             }
@@ -190,19 +194,36 @@ impl SectionReader<'_, '_> {
             .push(Directive::new(&kind.to_lowercase(), String::new(), line));
     }
 
-    fn add_setting(&mut self, line: usize, key: &str, value: &str) -> Result<(), SyntaxError> {
-        let value = self.expand(line, value)?;
+    fn add_setting(&mut self, line: usize, key: &str, source: &str) -> Result<(), SyntaxError> {
+        let key = key.to_lowercase();
+        let mut value = self.expand(line, source)?;
+        // An alias names queues and offsets, which must not change with the environment.
+        if key == "alias" && is_dynamic(&value) {
+            source.clone_into(&mut value);
+        }
+        let resolved = is_dynamic(&value).then(|| self.resolve(&value));
         let section = self
             .root
             .children
             .last_mut()
             .ok_or_else(|| SyntaxError::new(line, "expected a section such as `[INPUT]`"))?;
-        section.push_parameter(key.to_lowercase(), value, line);
+        section.push_resolved(key, value, resolved, line);
         Ok(())
     }
 
+    /// Replaces the expressions in an expanded value, which are its parts at odd positions.
+    fn resolve(&self, value: &str) -> String {
+        let parts = value.split('\0').enumerate();
+        parts
+            .map(|(index, part)| match self.environment.get(part) {
+                Some(current) if index % 2 == 1 => current.as_str(),
+                _ => part,
+            })
+            .collect()
+    }
+
     /// Substitutes the file's own variables. Those of the environment are read at each load.
-    fn expand(&self, line: usize, mut rest: &str) -> Result<String, SyntaxError> {
+    fn expand(&mut self, line: usize, mut rest: &str) -> Result<String, SyntaxError> {
         if rest.contains('\0') {
             return Err(SyntaxError::new(line, "the value contains a NUL character"));
         }
@@ -212,29 +233,21 @@ impl SectionReader<'_, '_> {
             && let Some((name, after)) = reference.split_once('}')
         {
             expanded += before;
-            let (name, default) = name
-                .split_once(":-")
-                .filter(|(_, default)| !default.contains(['$', '%', '*', ',']))
-                .unwrap_or((name, ""));
+            let (name, default) = name.split_once(':').unwrap_or((name, ""));
+            let default = default.strip_prefix(['-', '=']).unwrap_or(default);
+            let unquote = |mark: char| default.strip_prefix(mark)?.strip_suffix(mark);
+            let default = unquote('"').or(unquote('\'')).unwrap_or(default);
+            if name.contains(['$', '%']) || default.contains("${") {
+                return Err(SyntaxError::new(
+                    line,
+                    "only `${NAME}` and `${NAME:-default}` are converted, without nested variables",
+                ));
+            }
+
             expanded += &match self.variables.get(name) {
                 Some(value) if value.is_empty() => default.to_owned(),
                 Some(value) => value.clone(),
-                None if name == "HOSTNAME" => {
-                    "\0coalesce(sys.env(\"HOSTNAME\"),constants.hostname)\0".to_owned()
-                }
-                None if name.contains([':', '$', '%']) => {
-                    return Err(SyntaxError::new(
-                        line,
-                        "only `${NAME}` and `${NAME:-default}` are converted, without `$`, `%`, `*` or `,` in the default",
-                    ));
-                }
-                None if default.is_empty() => format!("\0sys.env({})\0", quote(name)),
-                // Values are split at spaces, which must not happen inside the expression.
-                None => format!(
-                    "\0coalesce(sys.env({}),{})\0",
-                    quote(name),
-                    quote(default).replace(' ', r"\x20")
-                ),
+                None => self.read_environment(name, default),
             };
             if expanded.len() > VALUE_BYTES_MAX {
                 return Err(SyntaxError::new(line, "the value is longer than 1 MiB"));
@@ -242,5 +255,28 @@ impl SectionReader<'_, '_> {
             rest = after;
         }
         Ok(expanded + rest)
+    }
+
+    /// Returns the expression for an environment variable, between NUL characters.
+    fn read_environment(&mut self, name: &str, default: &str) -> String {
+        let variable = format!("sys.env({})", quote(name));
+        let expression = match default {
+            "" if name == "HOSTNAME" => format!("coalesce({variable},constants.hostname)"),
+            "" => variable,
+            _ => {
+                // Values are split at these characters, which must not happen inside the expression.
+                let escape = |text: String, character: char| {
+                    text.replace(character, &format!(r"\u{:04x}", u32::from(character)))
+                };
+                let literal = " $%*,".chars().fold(quote(default), escape);
+                format!("coalesce({variable},{literal})")
+            }
+        };
+
+        let current = env::var(name).ok().filter(|value| !value.is_empty());
+        let marked = format!("\0{expression}\0");
+        self.environment
+            .insert(expression, current.unwrap_or_else(|| default.to_owned()));
+        marked
     }
 }

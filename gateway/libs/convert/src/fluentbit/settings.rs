@@ -1,10 +1,13 @@
 //! Reads the kinds of values that several Fluent Bit plugins share.
 
+use std::time::Duration;
+
 use crate::{
     body::{BlockBody, quote},
     fluentd::{
         directive::Directive,
-        patterns::ruby_regex,
+        parse_call::ParseCall,
+        patterns::{ruby_regex, split_flags, translate_regex},
         statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
         strings::{is_dynamic, ottl_literal},
     },
@@ -27,13 +30,35 @@ pub(super) fn reject_plugin(plugin: &Directive, alternative: &str) {
 }
 
 pub(super) fn is_on(plugin: &Directive, key: &str, default: bool) -> bool {
-    plugin
-        .constant(key)
-        .map_or(Some(default), crate::scalar::parse_boolean)
-        .unwrap_or_else(|| {
+    let value = match plugin.constant(key) {
+        None | Some("") => Some(default),
+        Some("1") => Some(true),
+        Some("0") => Some(false),
+        Some(text) => crate::scalar::parse_boolean(text),
+    };
+    value.unwrap_or_else(|| {
+        // A typo must not turn encryption off.
+        if key == "tls" {
             plugin.reject(key, "expected `on` or `off`");
-            default
-        })
+        } else {
+            plugin.approximate(key, "expected `on` or `off`, so the default applies");
+        }
+        default
+    })
+}
+
+/// Reads a time such as `30`, `1.5m` or `1d`. Zero means that the setting is off.
+pub(super) fn duration(plugin: &Directive, key: &str) -> Option<Duration> {
+    let text = plugin
+        .constant(key)
+        .filter(|text| !matches!(*text, "" | "false"))?;
+    let duration = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => crate::scalar::normalize_duration(text)
+            .and_then(|text| syntax::parse_duration(&text).ok()),
+    };
+    let duration = duration.or_else(|| Duration::try_from_secs_f64(plugin.seconds(key)?).ok());
+    duration.filter(|duration| !duration.is_zero())
 }
 
 /// Splits a value into words, which may be quoted. The last one gets the rest, and missing ones are
@@ -88,12 +113,18 @@ pub(super) fn field_matches(
         plugin.reject(key, "substitute the variable in the regular expression");
     }
 
-    let regex = quote(&ruby_regex(plugin, key, &delimit_regex(pattern)).unwrap_or_default());
-    format!(
-        "({0} and IsString({1}) and IsMatch({1}, {regex}))",
-        field.exists(),
-        field.path()
-    )
+    let path = field.path();
+    let pattern = delimit_regex(pattern);
+    let (source, flags) = split_flags(&pattern);
+    let matches = if translate_regex(source, flags).is_some() {
+        let regex = ruby_regex(plugin, key, &pattern).unwrap_or_default();
+        format!("IsMatch({path}, {})", quote(&regex))
+    } else {
+        let mut call = ParseCall::new(&path, "fluentd", "regex");
+        call.set_pattern(plugin, key, &pattern);
+        format!("Len({}) > 0", call.into_expression())
+    };
+    format!("({} and IsString({path}) and {matches})", field.exists())
 }
 
 /// Slashes are delimiters only at both ends, so those of `/api/health` are literal.
@@ -141,41 +172,41 @@ pub(super) fn expand_template(
     concat_strings(parts)
 }
 
-/// The condition for the tags of a filter or output, or `None` if it applies to all.
-pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
+/// The regular expression for the tags of a filter or output, or `None` if it matches none.
+pub(super) fn tag_regex(plugin: &Directive) -> Option<String> {
     let mut patterns = Vec::new();
     if let Some(source) = plugin.constant("match_regex") {
         patterns
             .extend(ruby_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
     }
-
-    match plugin.constant("match") {
-        Some("*" | "**") => return None,
-        Some(wildcard) => {
-            let parts: Vec<_> = wildcard
-                .split('*')
-                .map(crate::events::escape_regex)
-                .collect();
-            patterns.push(format!("^{}$", parts.join(".*")));
-        }
-        None if patterns.is_empty() && plugin.name == "output" => {
-            plugin.report(
-                DiagnosticLevel::Warning,
-                "this output has no `match`, so it receives no records, as in Fluent Bit",
-            );
-            return Some("false".to_owned());
-        }
-        None if patterns.is_empty() => {
-            plugin.report(
-                DiagnosticLevel::Error,
-                "`match` is required; use `*` for all records",
-            );
-            return Some("false".to_owned());
-        }
-        None => {}
+    if let Some(wildcard) = plugin.constant("match") {
+        let parts: Vec<_> = wildcard
+            .split('*')
+            .map(crate::events::escape_regex)
+            .collect();
+        patterns.push(format!("^{}$", parts.join(".*")));
     }
+    if plugin.rules(&["match"]).len() > 1 {
+        plugin.approximate(
+            "match",
+            "only the last one applies; combine the patterns in `match_regex`",
+        );
+    }
+    (!patterns.is_empty()).then(|| patterns.join("|"))
+}
 
-    Some(format!("IsMatch({TAG}, {})", quote(&patterns.join("|"))))
+/// The condition for the tags of a filter or output, or `None` if it applies to all.
+pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
+    let Some(regex) = tag_regex(plugin) else {
+        let kind = &plugin.name;
+        plugin.report(
+            DiagnosticLevel::Warning,
+            &format!("this {kind} has no `match`, so it receives no records, as in Fluent Bit"),
+        );
+        return Some("false".to_owned());
+    };
+    let matches_all = matches!(plugin.constant("match"), Some("*" | "**"));
+    (!matches_all).then(|| format!("IsMatch({TAG}, {})", quote(&regex)))
 }
 
 pub(super) fn base_url(output: &Directive, default_port: &str) -> String {

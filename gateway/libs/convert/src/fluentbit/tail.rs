@@ -1,14 +1,16 @@
 //! Converts the `tail` input.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
-use super::settings::{delimit_regex, is_on, split_words};
+use super::settings::{delimit_regex, duration, is_on, plugin_name, split_words};
 use super::{modify::prepend_field, parsers, settings::split_list};
 use crate::{
     body::{BlockBody, list, quote},
     fluentd::{
         directive::Directive,
-        patterns::ruby_regex,
+        patterns::{compile_regex, ruby_regex},
         statements::{StatementGroup, TAG, concat_strings, member_path},
         strings::{alloy_expression, ottl_literal},
     },
@@ -37,10 +39,11 @@ pub(super) fn convert(
             "long lines are sent instead of skipped, and split above 1 MiB",
         );
     }
-    for key in ["multiline", "exit_on_eof"] {
-        if is_on(input, key, false) {
-            input.reject(key, "only `off` is supported");
-        }
+    if is_on(input, "truncate_long_lines", false) {
+        input.approximate("truncate_long_lines", "lines are split above 1 MiB");
+    }
+    if is_on(input, "exit_on_eof", false) {
+        input.reject("exit_on_eof", "only `off` is supported");
     }
 
     let mut body = select_files(input);
@@ -53,21 +56,39 @@ pub(super) fn convert(
         None => expand_tag(input, group),
     }
 
-    let operators = join_lines(root, input);
-    let record = if operators.is_empty() {
-        parsers::add_parse_statements(root, input, "body", group)
-    } else {
+    let mut operators = join_lines(root, input);
+    let record = if !operators.is_empty() {
         input.ignore("parser", "the multiline parser replaces it");
-        body.set(
-            "operators",
-            crate::filebeat::operators::json_to_expression(&operators.into()),
+        input.report_unread(
+            DiagnosticLevel::Inexact,
+            "`multiline.parser` or `docker_mode` replaces it",
+            |key, _| matches!(key, "multiline" | "multiline_flush" | "parser_firstline"),
         );
         group.set(
             "time_unix_nano",
             &format!(r#"FluentTime({CONTAINER}["time"], "%FT%T.%L%z", "UTC")"#),
         );
         group.variable(&[CONTAINER])
+    } else if let Some(regex) = first_line_regex(root, input) {
+        input.ignore("parser", "`parser_firstline` replaces it");
+        let timeout = duration(input, "multiline_flush").unwrap_or(Duration::from_secs(4));
+        operators.push(json!({
+            "type": "recombine",
+            "is_first_entry": format!("body matches {}", quote(&regex)),
+            "combine_field": "body",
+            "force_flush_period": syntax::format_duration(timeout),
+        }));
+        parse_first_line(root, input, &regex, group)
+    } else {
+        input.ignore("multiline_flush parser_firstline", "`multiline` is off");
+        parsers::add_parse_statements(root, input, "body", group)
     };
+    if !operators.is_empty() {
+        body.set(
+            "operators",
+            crate::filebeat::operators::json_to_expression(&operators.into()),
+        );
+    }
     group.set(
         "body",
         &format!(
@@ -85,6 +106,78 @@ pub(super) fn convert(
         prepend_field(key, FILE_PATH, group);
     }
     body
+}
+
+/// The regular expression of `parser_firstline`, if `multiline` is on.
+fn first_line_regex(root: &Directive, input: &Directive) -> Option<String> {
+    if !is_on(input, "multiline", false) {
+        return None;
+    }
+    let Some(parser) = parsers::find_definition(root, input.required("parser_firstline")) else {
+        input.reject("parser_firstline", "no readable file defines this parser");
+        return None;
+    };
+    ruby_regex(parser, "regex", &delimit_regex(parser.required("regex")))
+}
+
+/// Parses the first line of an entry, and appends the other lines to its last field.
+fn parse_first_line(
+    root: &Directive,
+    input: &Directive,
+    regex: &str,
+    group: &mut StatementGroup,
+) -> String {
+    let name = input.required("parser_firstline");
+    let last_key = compile_regex(regex)
+        .and_then(|regex| regex.capture_names().flatten().last().map(str::to_owned));
+    let Some(last_key) = last_key else {
+        if let Some(parser) = parsers::find_definition(root, name) {
+            parser.ignore_unread_except("", "the regular expression has no named group");
+        }
+        return group.variable(&[]);
+    };
+
+    let first = group.variable(&[r#"Split(body, "\n")[0]"#]);
+    let rest = group.variable(&[&format!("TrimPrefix(body, {first})")]);
+    let record =
+        parsers::add_named_parsers(root, input, &[("parser_firstline", name)], &first, group);
+    let field = member_path(&record, &last_key);
+    let start = group.stringify(&field);
+    group.set_if(
+        &field,
+        &concat_strings(vec![start, rest.clone()]),
+        &format!(r#"IsMap({record}) and {rest} != """#),
+    );
+    record
+}
+
+/// Returns the stages of a `loki.process` with the input's label, if the WAL can hold a queue of raw
+/// lines under that ID. Stored data of 0.3.0 has one for an input whose lines were joined. The
+/// component receives no new lines, and forwards the queued ones through the input's filters.
+pub(super) fn queued_line_stages(root: &Directive, input: &Directive) -> Option<BlockBody> {
+    let mut stages = BlockBody::default();
+    let names = list_multiline_parsers(input);
+    if let Some(runtime) = ["cri", "docker"].into_iter().find(|it| names.contains(it)) {
+        stages.block(&format!("stage.{runtime}"), BlockBody::default());
+        return Some(stages);
+    }
+    if names.is_empty()
+        && let Some(regex) = first_line_regex(root, input)
+    {
+        let mut stage = BlockBody::default();
+        stage.set("firstline", quote(&regex));
+        stages.block("stage.multiline", stage);
+        return Some(stages);
+    }
+
+    let decodes_containers = |plugin: &&Directive| {
+        let is_runtime = |name: &str| matches!(name.to_lowercase().as_str(), "cri" | "docker");
+        let parsers = plugin.rules(&["parser"]);
+        plugin_name(plugin) == "kubernetes" || parsers.iter().any(|(_, name)| is_runtime(name))
+    };
+    let mut plugins = root.sections(&["filter"]);
+    plugins.push(input);
+    plugins.iter().any(decodes_containers).then_some(stages)
 }
 
 fn select_files(input: &Directive) -> BlockBody {
@@ -110,8 +203,15 @@ fn select_files(input: &Directive) -> BlockBody {
     }
     body.set("exclude", list(&exclude));
 
-    if let Some(age) = input.duration("ignore_older") {
-        body.set("exclude_older_than", age);
+    if let Some(age) = duration(input, "ignore_older") {
+        body.set("exclude_older_than", quote(&syntax::format_duration(age)));
+    }
+    // `auto` selects UTF-16 by the byte order mark, which always takes precedence.
+    let unicode = input
+        .text("unicode.encoding")
+        .filter(|name| !name.eq_ignore_ascii_case("auto"));
+    if let Some(encoding) = input.text("generic.encoding").or(unicode) {
+        body.set("encoding", alloy_expression(encoding));
     }
     if is_on(input, "read_from_head", false) {
         body.set("start_at", quote("beginning"));
@@ -165,18 +265,25 @@ fn expand_tag(input: &Directive, group: &mut StatementGroup) {
     }
 }
 
-/// Returns the operators for `multiline.parser` and `docker_mode`.
-fn join_lines(root: &Directive, input: &Directive) -> Vec<Value> {
-    let mut names = input
-        .rules(&["multiline.parser"])
-        .into_iter()
-        .flat_map(|(_, names)| split_list(names))
-        .collect::<Vec<_>>();
+/// The names in `multiline.parser`, and `docker` for `docker_mode`.
+fn list_multiline_parsers(input: &Directive) -> Vec<&str> {
+    let rules = input.rules(&["multiline.parser"]).into_iter();
+    let mut names: Vec<_> = rules.flat_map(|(_, names)| split_list(names)).collect();
     if is_on(input, "docker_mode", false) {
-        input.require("parser", "docker");
+        if input.text("parser").is_some_and(|name| name != "docker") {
+            input.approximate(
+                "parser",
+                "with `docker_mode`, lines are parsed as Docker's JSON",
+            );
+        }
         names.push("docker");
     }
+    names
+}
 
+/// Returns the operators for `multiline.parser` and `docker_mode`.
+fn join_lines(root: &Directive, input: &Directive) -> Vec<Value> {
+    let names = list_multiline_parsers(input);
     let mut operators = Vec::new();
     for name in &names {
         let mut operator = match *name {

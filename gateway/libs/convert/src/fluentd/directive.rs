@@ -26,6 +26,8 @@ pub(crate) struct Directive {
 struct Parameter {
     key: String,
     value: String,
+    /// The value with the current environment substituted, if the reader provides it.
+    resolved: Option<String>,
     line: usize,
     is_used: Cell<bool>,
 }
@@ -41,9 +43,21 @@ impl Directive {
     }
 
     pub(crate) fn push_parameter(&mut self, key: String, value: String, line: usize) {
+        self.push_resolved(key, value, None, line);
+    }
+
+    /// Adds a parameter whose `resolved` value applies where the conversion needs a constant.
+    pub(crate) fn push_resolved(
+        &mut self,
+        key: String,
+        value: String,
+        resolved: Option<String>,
+        line: usize,
+    ) {
         self.parameters.push(Parameter {
             key,
             value,
+            resolved,
             line,
             is_used: Cell::new(false),
         });
@@ -130,14 +144,23 @@ impl Directive {
     /// A value that the conversion depends on.
     pub(crate) fn constant(&self, key: &str) -> Option<&str> {
         let text = self.text(key)?;
-        if is_dynamic(text) {
+        if !is_dynamic(text) {
+            return Some(text);
+        }
+
+        let parameter = self.parameters.iter().rfind(|it| it.key == key)?;
+        let Some(resolved) = &parameter.resolved else {
             self.reject(
                 key,
                 "the conversion depends on its value, so substitute the variable",
             );
             return None;
-        }
-        Some(text)
+        };
+        self.approximate(
+            key,
+            "the conversion depends on its value, so its variables are read now",
+        );
+        Some(resolved.as_str()).filter(|text| !text.is_empty())
     }
 
     pub(crate) fn required(&self, key: &str) -> &str {
@@ -187,10 +210,13 @@ impl Directive {
 
     /// Reports a value other than the only one that is supported.
     pub(crate) fn require(&self, key: &str, supported: &str) {
-        if self
-            .text(key)
-            .is_some_and(|value| !value.eq_ignore_ascii_case(supported))
-        {
+        let is_resolved = |it: &Parameter| it.key == key && it.resolved.is_some();
+        let value = if self.parameters.iter().any(is_resolved) {
+            self.constant(key)
+        } else {
+            self.text(key)
+        };
+        if value.is_some_and(|value| !value.eq_ignore_ascii_case(supported)) {
             self.reject(key, &format!("only `{supported}` is supported"));
         }
     }
@@ -293,21 +319,37 @@ impl Directive {
 
     /// Warns about the parameters that nothing has read. Those in `keys` remain errors.
     pub(crate) fn ignore_unread_except(&self, keys: &str, reason: &str) {
+        self.report_unread(DiagnosticLevel::Warning, reason, |key, _| {
+            !is_listed(key, keys)
+        });
+    }
+
+    /// Ignores the parameters that nothing has read, and whose key and value `select` accepts.
+    pub(crate) fn report_unread(
+        &self,
+        level: DiagnosticLevel,
+        reason: &str,
+        select: impl Fn(&str, &str) -> bool,
+    ) {
         if self.is_skipped.get() {
             return;
         }
-        for Parameter {
-            key, line, is_used, ..
-        } in &self.parameters
-        {
-            if !is_listed(key, keys) && !is_used.replace(true) {
-                self.report_line(
-                    DiagnosticLevel::Warning,
-                    *line,
-                    format!("`{key}` is ignored: {reason}"),
-                );
+        for parameter in &self.parameters {
+            let key = &parameter.key;
+            if select(key, &parameter.value) && !parameter.is_used.replace(true) {
+                let message = format!("`{key}` is ignored: {reason}");
+                self.report_line(level, parameter.line, message);
             }
         }
+    }
+
+    /// Reports a parameter whose effect differs in the result.
+    pub(crate) fn approximate(&self, key: &str, difference: &str) {
+        self.report_at(
+            DiagnosticLevel::Inexact,
+            key,
+            format!("`{key}` is not converted exactly: {difference}"),
+        );
     }
 
     pub(crate) fn reject(&self, key: &str, reason: &str) {

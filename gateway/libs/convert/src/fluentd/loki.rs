@@ -30,18 +30,18 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     format_line(output, &mut group);
 
     let label = components.label(output);
-    let exporter = add_writer(&label, build_writer(output), &names, components);
+    let writer = components.add("loki.write", &label, build_writer(output));
+    let exporter = add_bridge(&label, &names, writer, components);
     components.add_statements(&label, &[group], exporter)
 }
 
-/// Adds a `loki.write` for streams with the labels `names`, and the conversion from OTLP.
-pub(crate) fn add_writer(
+/// Adds the conversion from OTLP to streams with the labels `names`.
+pub(crate) fn add_bridge(
     label: &str,
-    writer: BlockBody,
     names: &[String],
+    mut next: NextInputs,
     components: &mut ComponentList,
 ) -> NextInputs {
-    let mut next = components.add("loki.write", label, writer);
     // `otelcol.exporter.loki` adds this label.
     if !names.iter().any(|name| name == "exporter") {
         let mut relabel = forward_to(&next);
@@ -54,7 +54,7 @@ pub(crate) fn add_writer(
     components.add("otelcol.exporter.loki", label, forward_to(&next))
 }
 
-pub(super) fn forward_to(next: &[String]) -> BlockBody {
+pub(crate) fn forward_to(next: &[String]) -> BlockBody {
     let mut body = BlockBody::default();
     body.set("forward_to", list(next));
     body

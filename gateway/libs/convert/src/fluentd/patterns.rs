@@ -69,14 +69,14 @@ pub(crate) fn compile_regex(regex: &str) -> Option<Regex> {
 }
 
 /// Returns the source and the flags of `/source/flags`, or of a source without slashes.
-pub(super) fn split_flags(text: &str) -> (&str, &str) {
+pub(crate) fn split_flags(text: &str) -> (&str, &str) {
     text.strip_prefix('/')
         .and_then(|it| it.rsplit_once('/'))
         .unwrap_or((text, ""))
 }
 
 /// Returns `None` if Go has no equivalent.
-pub(super) fn translate_regex(source: &str, flags: &str) -> Option<String> {
+pub(crate) fn translate_regex(source: &str, flags: &str) -> Option<String> {
     // In Ruby, `^` and `$` always match at line breaks, and `m` makes `.` match them.
     let regex = format!("(?m{}){source}", flags.replace('m', "s"));
     let differs = flags.contains(|it| it != 'i' && it != 'm') || means_something_else(source);
