@@ -1,25 +1,25 @@
 """Records the stored data of a release, for the tests in gateway/tests/runtime/storage/releases.rs.
 
 Each tenant is brought into one state of delivery, and the process is then killed.
-The aggregation window closes only on a host whose clock is later than that of the recording.
+Aggregation windows close, and Cloudflare is polled, only on a host whose clock is later than that of the recording.
 
-Needs the `confluent-kafka` package. DIRECTORY has the .alloy files, and gets wal.zip, kafka.zip, members.zip and agent.zip.
+Needs the `confluent-kafka` package, git and openssl. DIRECTORY has the configuration files, and gets the archives.
 Usage: PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 record.py PATH_OF_CORTEN DIRECTORY [ARCHIVE...]
 """
 
-import base64
 import contextlib
 import http.server
 import json
-import re
-import socket
-import struct
 import subprocess
 import sys
 import threading
 from pathlib import Path
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+import file_scenarios
+import kafka_scenarios
+import queue_scenarios
+import source_scenarios
+import state_scenarios
 from ports import free_ports
 from recording import BackendHandler, Recording
 from tier import require
@@ -103,9 +103,7 @@ def record_agent(recording, path):
         return recording.count_stored("agent") == recording.sent.total()
 
     write_lines("valid")
-    with contextlib.chdir(recording.directory):
-        server = f"http://127.0.0.1:{fleet.server_port}"
-        node = recording.start_node("recorded", *free_ports(1), "--stability.level=experimental", FLEET_SERVER=server)
+    node = recording.start_node("recorded", *free_ports(1), FLEET_SERVER=f"http://127.0.0.1:{fleet.server_port}")
     require("the first files are delivered", is_delivered)
     rotate("20260101")
     write_lines("valid")
@@ -120,86 +118,30 @@ def record_agent(recording, path):
 
     with recording.finish(node, path, write_unread_lines) as archive:
         recording.add_storage(archive)
-        # Extracting them in this order keeps the order of their modification times.
-        for log in sorted(logs.iterdir(), key=lambda log: log.stat().st_mtime_ns):
-            archive.write(log, f"logs/{log.name}")
-
-
-def read_commit(broker, topic, partition):
-    """Sends an OffsetFetch request of version 1. The client library reads past the end of a commit's metadata."""
-    name = struct.pack(">h", len(topic)) + topic.encode()
-    request = struct.pack(">hhih", 9, 1, 0, 0) + name + struct.pack(">i", 1) + name + struct.pack(">ii", 1, partition)
-    with socket.create_connection(tuple(broker.rsplit(":", 1)), 30) as connection, connection.makefile("rb") as stream:
-        connection.sendall(struct.pack(">i", len(request)) + request)
-        response = stream.read(int.from_bytes(stream.read(4), "big"))
-    # The correlation ID, the number of topics, the topic, the number of partitions and the partition come first.
-    entry = response[4 + 4 + len(name) + 4 + 4 :]
-    offset, length = struct.unpack_from(">qh", entry)
-    if entry[-2:] != bytes(2):
-        raise SystemExit(f"failed to read the commit of {topic}: {response!r}")
-    return {"offset": offset, "metadata": entry[10 : 10 + max(length, 0)].decode()} if offset >= 0 else None
-
-
-def read_partition(broker, topic, partition):
-    """Returns the messages of a partition, and the commit of the topic's consumer group."""
-
-    def encode(data):
-        return None if data is None else base64.b64encode(data).decode()
-
-    consumer = Consumer({"bootstrap.servers": broker, "group.id": topic, "enable.auto.commit": False})
-    with contextlib.closing(consumer):
-        start = TopicPartition(topic, partition, 0)
-        _, end = consumer.get_watermark_offsets(start, 30)
-        consumer.assign([start])
-        messages = [
-            {
-                "key": encode(message.key()),
-                "value": encode(message.value()),
-                "headers": {name: encode(value) for name, value in message.headers() or []},
-                "timestamp": message.timestamp()[1],
-            }
-            for message in (consumer.poll(30) for _ in range(end))
-        ]
-    return {"messages": messages, "commit": read_commit(broker, topic, partition)}
-
-
-def record_kafka(recording, path):
-    # librdkafka's mock broker lives as long as this client, and creates each topic that is requested.
-    owner = Producer({"test.mock.num.brokers": 1})
-    [address] = owner.list_topics(timeout=30).brokers.values()
-    broker = f"{address.host}:{address.port}"
-    node = recording.start_node("recorded", *free_ports(1), BROKER=broker)
-
-    def logged_topics():
-        return set(re.findall(r"destination=\S+ topic=(\S+)", node.log.read_text()))
-
-    require("the node logs the topics of its four destinations", lambda: len(logged_topics()) == 4)
-    for topic in logged_topics():
-        for name in (topic, f"{topic}-held"):
-            owner.list_topics(name, timeout=30)
-    node.stop()
-    node.start()
-    require("the node reads its topics", lambda: node.log.read_text().rpartition("starting Corten")[2].count("partitions=") >= 4)
-
-    recording.queue_data(node)
-    recording.park_data(node)
-    recording.reject_data(node)
-    recording.interrupt_requests(node)
-    with recording.finish(node, path) as archive:
-        topics = {
-            name: [read_partition(broker, name, partition) for partition in sorted(topic.partitions)]
-            for name, topic in owner.list_topics(timeout=30).topics.items()
-        }
-        archive.writestr("topics.json", json.dumps(topics))
+        recording.add_files(archive, "logs/*")
 
 
 def main():
     corten, directory = (Path(argument).resolve() for argument in sys.argv[1:3])
     archives = {
         "wal.zip": (record_wal, ["config.alloy"]),
-        "kafka.zip": (record_kafka, ["config.alloy", "kafka_log.alloy"]),
+        "kafka.zip": (kafka_scenarios.record_kafka, ["config.alloy", "kafka_log.alloy"]),
         "members.zip": (record_members, ["config.alloy"]),
         "agent.zip": (record_agent, ["agent.alloy"]),
+        "queues.zip": (queue_scenarios.record_queues, ["queues.alloy", "outputs.alloy"]),
+        "paused.zip": (queue_scenarios.record_paused, ["outputs.alloy"]),
+        "endpoints.zip": (queue_scenarios.record_endpoints, ["endpoints.alloy"]),
+        "checkpoint.zip": (queue_scenarios.record_checkpoint, ["checkpoint.alloy", "outputs.alloy"]),
+        "kafka_endpoints.zip": (kafka_scenarios.record_kafka_endpoints, ["endpoints.alloy", "kafka_log.alloy"]),
+        "consumer.zip": (kafka_scenarios.record_consumer, ["consumer.alloy", "outputs.alloy"]),
+        "sampler.zip": (state_scenarios.record_sampler, ["sampler.alloy", "outputs.alloy"]),
+        "outgoing.zip": (state_scenarios.record_outgoing, ["sampler.alloy", "outputs.alloy"]),
+        "stateful.zip": (state_scenarios.record_stateful, ["stateful.alloy", "outputs.alloy"]),
+        "tenants.zip": (state_scenarios.record_tenants, ["tenants.alloy", "outputs.alloy"]),
+        "files.zip": (file_scenarios.record_files, ["files.alloy", "outputs.alloy"]),
+        "modules.zip": (file_scenarios.record_modules, ["modules.alloy", "outputs.alloy"]),
+        "labels.zip": (file_scenarios.record_labels, ["promtail.yaml"]),
+        "sources.zip": (source_scenarios.record_sources, ["sources.alloy", "outputs.alloy"]),
     }
     for name in sys.argv[3:] or archives:
         record, files = archives[name]

@@ -1,9 +1,11 @@
 """The nodes, clients and backend of one recording.
 
 An item is named TENANT/PROTOCOL-CONDITION/NUMBER, and its tenant and condition determine how the backend responds.
+The tenant `none` stands for data that reaches the backend without a tenant.
 """
 
 import collections
+import contextlib
 import hashlib
 import http.server
 import json
@@ -17,12 +19,13 @@ import urllib.request
 import zipfile
 from pathlib import Path
 
+from mock_responses import MockApi
 from ports import free_ports
-from tier import Server, get, require
+from tier import Server, get, require, wait_until
 from wire import field, fields, label, sample, snappy, unsnap, varint
 
 PROTOCOLS = ("logs", "metrics", "traces", "write", "loki", "profiles")
-PORT_VARIABLES = {"write": "WRITE_PORT", "loki": "LOKI_PORT", "profiles": "PROFILES_PORT", "otlp": "OTLP_PORT"}
+PORT_VARIABLES = {"write": "WRITE_PORT", "loki": "LOKI_PORT", "profiles": "PROFILES_PORT", "otlp": "OTLP_PORT", "login": "LOGIN_PORT"}
 # Fresh data bypasses a backlog of 1,000 records that is 30 seconds old.
 BACKLOG_RECORDS = 1100
 BACKLOG_SECONDS = 31
@@ -77,10 +80,10 @@ def build_request(protocol, items):
 
 
 def read_items(path, body):
-    if path == "/api/v1/write":
+    if path.startswith("/api/v1/write"):
         items = []
         for series in fields(unsnap(body), 1):
-            source = fields(fields(series, 1)[1], 2)[0].decode()
+            [source] = (fields(pair, 2)[0].decode() for pair in fields(series, 1) if fields(pair, 1) == [b"item"])
             values = (struct.unpack("<d", point[1:9])[0] if point[0] == 9 else 0 for point in fields(series, 2))
             items += [f"{source}/{value:.0f}" for value in values]
         return items
@@ -99,7 +102,7 @@ class Backend(http.server.ThreadingHTTPServer):
 
     def respond(self, tenant, items):
         self.attempts[tenant] += 1
-        conditions = {item.split("/")[1].split("-")[1] for item in items}
+        conditions = {item.split("/")[1].partition("-")[2] for item in items}
         if tenant == "replayed":
             return (504, b"") if self.attempts[tenant] == 1 else (400, OUT_OF_ORDER)
         if tenant == "partial":
@@ -137,16 +140,23 @@ class Recording:
         self.stack, self.corten = stack, corten
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (self.directory / "config.alloy").write_text(configuration)
+        stack.enter_context(contextlib.chdir(self.directory))
         self.backend = Backend()
+        self.api = MockApi()
+        # Requests that the tests send, by name.
+        self.requests = {}
         self.sent = collections.Counter()
-        self.totals = []
+        # Expected items that a component derives from the sent data.
+        self.derived = []
 
     def start_node(self, name, admin, *flags, **environment):
-        environment.update(zip(PORT_VARIABLES.values(), map(str, free_ports(4))))
+        environment.update(zip(PORT_VARIABLES.values(), map(str, free_ports(len(PORT_VARIABLES)))))
         environment["BACKEND"] = f"http://127.0.0.1:{self.backend.server_port}"
-        # The window must still be open when the process is killed.
+        environment["API"] = self.api.url
+        # Windows must still be open when the process is killed.
         environment["AGGREGATION_DELAY"] = "1m"
-        flags += (f"--storage.path={self.directory / name}", f"--server.http.listen-addr=127.0.0.1:{admin}")
+        environment["WAIT"] = "1h"
+        flags += ("--stability.level=experimental", f"--storage.path={self.directory / name}", f"--server.http.listen-addr=127.0.0.1:{admin}")
         command = [self.corten, "run", str(self.directory / "config.alloy"), *flags]
         node = Server(command, admin, self.directory / f"{name}.log", environment)
         self.stack.callback(node.kill)
@@ -171,7 +181,7 @@ class Recording:
     def post(self, node, protocol, tenant, request):
         path, headers, body = request
         port = node.environment[PORT_VARIABLES.get(protocol, "OTLP_PORT")]
-        headers = {**headers, "X-Scope-OrgID": tenant}
+        headers = {**headers, "X-Scope-OrgID": tenant} if tenant else headers
         urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}{path}", body, headers), timeout=60).close()
 
     def send(self, node, tenant, origins, requests=2):
@@ -228,14 +238,17 @@ class Recording:
         require("fresh data goes first", lambda: "sending fresh data first" in node.log.read_text())
         self.send(node, "second", ["traces-fresh"])
 
-    def aggregate(self, node):
-        """Leaves an open window, whose input has left the WAL."""
+    def send_counters(self, node):
         headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
         now = time.time_ns() // 10**6
         for value, at in ((100, now - 1000), (121, now)):
             series = (encode_series("jobs_total", "aggregated/write-total", value, at, label("pod", pod)) for pod in "ab")
             self.post(node, "write", "aggregated", ("/api/v1/metrics/write", headers, snappy(b"".join(series))))
-        self.totals.append("aggregated/write-total/42")
+        self.derived.append("aggregated/write-total/42")
+
+    def aggregate(self, node):
+        """Leaves an open window, whose input has left the WAL."""
+        self.send_counters(node)
         is_saved = r'corten_ledger_items_total\{.*outcome="aggregated".*\} 4\n'
         require("the state is saved", lambda: re.search(is_saved, get(node.port, "/metrics")))
 
@@ -249,23 +262,57 @@ class Recording:
     def reasons(self, node):
         return {letter["reason"] for letter in self.dead_letters(node)}
 
-    def finish(self, node, path, after_kill=lambda: None):
+    def number_items(self, source, count=2):
+        """Returns the text of the next items of a source."""
+        first = self.sent[source]
+        self.sent[source] += count
+        return [f"item:{source}/{number};" for number in range(first, first + count)]
+
+    def save_request(self, name, protocol, request):
+        """Saves a request with a JSON body for the tests."""
+        path, headers, body = request
+        port = PORT_VARIABLES.get(protocol, "OTLP_PORT")
+        self.requests[name] = {"port": port, "path": path, "headers": headers, "body": body.decode()}
+
+    def require_valid_items(self):
+        def find_missing():
+            return [item for item in self.list_undelivered() if "-valid/" in item]
+
+        if not wait_until(lambda: not find_missing()):
+            raise SystemExit(f"the backend lacks {find_missing()}")
+
+    def list_undelivered(self):
+        sent = (f"{source}/{number}" for source, count in self.sent.items() for number in range(count))
+        return [item for item in sent if item not in self.backend.stored]
+
+    def finish(self, node, path, after_kill=lambda: None, settle_seconds=8, stop=Server.kill):
         """Kills the node, and returns an archive with the items that the backend lacks and the dead letters."""
         # Acknowledgements and Kafka offsets are written in the background.
-        time.sleep(8)
+        time.sleep(settle_seconds)
         letters = self.dead_letters(node)
-        node.kill()
+        stop(node)
         after_kill()
-        sent = (f"{source}/{number}" for source, count in self.sent.items() for number in range(count))
-        undelivered = [item for item in sent if item not in self.backend.stored]
+        undelivered = self.list_undelivered()
         archive = zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=9)
-        archive.writestr("expected.json", json.dumps({"undelivered": undelivered + self.totals, "deadLetters": letters}))
+        archive.writestr("expected.json", json.dumps({"undelivered": undelivered + self.derived, "deadLetters": letters}))
+        if self.requests:
+            archive.writestr("requests.json", json.dumps(self.requests))
         return archive
 
     def add_storage(self, archive):
         storage = self.directory / "recorded"
         for file in sorted(storage.rglob("*")):
+            name = f"data/{file.relative_to(storage)}"
+            if file.is_symlink():
+                link = zipfile.ZipInfo(name)
+                link.external_attr = file.lstat().st_mode << 16
+                archive.writestr(link, str(file.readlink()))
             # RocksDB's own log and options have the paths of this host.
-            if file.is_file() and not file.name.startswith(("LOG", "OPTIONS")):
-                archive.write(file, "data" / file.relative_to(storage))
+            elif file.is_file() and not file.name.startswith(("LOG", "OPTIONS")):
+                archive.write(file, name)
         subprocess.check_call([self.corten, "wal", "list", f"--storage.path={storage}"])
+
+    def add_files(self, archive, pattern):
+        # Extracting them in this order keeps the order of their modification times.
+        for file in sorted(self.directory.glob(pattern), key=lambda file: file.stat().st_mtime_ns):
+            archive.write(file, file.relative_to(self.directory))

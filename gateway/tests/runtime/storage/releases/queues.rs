@@ -1,0 +1,116 @@
+//! Queues and records keep their encoding, their destination and their operator's settings.
+
+use std::fs;
+
+use super::{
+    RELEASE_0_3_0, delivery::check_delivery, kafka::restore_topics, node::UpgradedNode,
+    recording::Recording,
+};
+
+/// The window of the recording, in which no hash expires.
+const DEDUPLICATION: &str = "--storage.deduplication-window=876000h";
+
+async fn start_queues() -> (Recording, UpgradedNode) {
+    let recording = Recording::extract(RELEASE_0_3_0, "queues.zip");
+    let files = ["queues.alloy", "outputs.alloy"];
+    let node = UpgradedNode::start(&recording, &files, &[DEDUPLICATION]).await;
+    (recording, node)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_records_local_tenants_and_capped_dead_letters_arrive_once() {
+    let (recording, node) = start_queues().await;
+    check_delivery(&recording, &node).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ha_replicas_arrive_in_separate_requests() {
+    let (recording, node) = start_queues().await;
+    let mut samples = recording.expected().undelivered;
+    samples.retain(|item| item.contains("replica_"));
+    assert_eq!(samples.len(), 6);
+    node.expect_items(&samples).await;
+
+    for request in node.backend.requests() {
+        let has = |replica: &str| request.iter().any(|item| item.contains(replica));
+        assert!(!has("replica_a") || !has("replica_b"), "{request:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ledger_keeps_its_counts() {
+    let (recording, node) = start_queues().await;
+    let rows: Vec<String> = recording.read_json("ledger.json");
+    assert!(!rows.is_empty());
+    for row in rows {
+        node.expect_metric(&row).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_request_is_recognised() {
+    let (recording, node) = start_queues().await;
+    assert_eq!(node.send(&recording, "repeated").await, 200);
+    node.expect_metric("corten_wal_duplicate_requests_total 1")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_and_orphaned_queues_wait_for_the_operator() {
+    let recording = Recording::extract(RELEASE_0_3_0, "paused.zip");
+    let node = UpgradedNode::start(&recording, &["outputs.alloy"], &[]).await;
+
+    let query = "component=loki.write.removed&to=loki.write.out%23main&confirm=true";
+    node.post(&format!("/api/v0/queues/move?{query}")).await;
+    node.expect_exactly(&[]).await;
+    // This fails unless the destination is paused.
+    node.post("/api/v0/queues/resume?component=loki.write.out")
+        .await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_in_rocksdb_arrives_once() {
+    let recording = Recording::extract(RELEASE_0_3_0, "checkpoint.zip");
+    let node = UpgradedNode::start(&recording, &["checkpoint.alloy", "outputs.alloy"], &[]).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_endpoints_keep_their_queues_and_relabel_once() {
+    let recording = Recording::extract(RELEASE_0_3_0, "endpoints.zip");
+    let node = UpgradedNode::start(&recording, &["endpoints.alloy"], &[]).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_endpoints_keep_their_topics_on_an_empty_disk() {
+    let recording = Recording::extract(RELEASE_0_3_0, "kafka_endpoints.zip");
+    fs::remove_dir_all(recording.directory().join("data")).unwrap();
+    check_kafka_endpoints(&recording).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_copies_of_kafka_messages_cause_no_duplicates() {
+    check_kafka_endpoints(&Recording::extract(RELEASE_0_3_0, "kafka_endpoints.zip")).await;
+}
+
+async fn check_kafka_endpoints(recording: &Recording) {
+    let cluster = restore_topics(recording).await;
+    let broker = cluster.bootstrap_servers();
+    let files = ["endpoints.alloy", "kafka_log.alloy"];
+    let node = UpgradedNode::start_with(recording, &files, &[], &[("BROKER", &broker)]).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn converted_client_keeps_its_label_and_backlog() {
+    let recording = Recording::extract(RELEASE_0_3_0, "labels.zip");
+    let flags = [
+        "--config.format=promtail",
+        "--config.extra-args=-config.expand-env",
+    ];
+    let node = UpgradedNode::start(&recording, &["promtail.yaml"], &flags).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
