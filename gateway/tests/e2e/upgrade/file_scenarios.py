@@ -10,6 +10,7 @@ from ports import free_ports
 from recording import Recording
 from tier import require
 
+COLLECTOR_QUEUE = Path(__file__).resolve().parents[3] / "components/otelcol/shared/src/storage/queue_import/collector-0.158.gz"
 MODULE = """declare "tail" {
 	argument "path" { }
 
@@ -105,3 +106,17 @@ def record_labels(recording: Recording, path: Path) -> None:
     with recording.finish(node, path) as archive:
         recording.add_storage(archive)
         recording.add_files(archive, "logs/*")
+
+
+def record_import(recording: Recording, path: Path) -> None:
+    """Records the import of a Collector's queue, which a full queue has stopped among the named items."""
+    # The file has offsets, so a name must be as long as the text that it replaces.
+    queue = re.sub(rb"unsent 1(\d\d)", rb"item:a/\1;", gzip.decompress(COLLECTOR_QUEUE.read_bytes()))
+    recording.derived += [f"a/{number:02}" for number in range(100)]
+    Path("collector").mkdir()
+    Path("collector/exporter_otlphttp__logs").write_bytes(queue)
+    node = recording.start_node("recorded", *free_ports(1))
+    require("the queue is full", lambda: node.metric("corten_queue_items{") == 150)
+    with recording.finish(node, path) as archive:
+        recording.add_storage(archive)
+        recording.add_files(archive, "collector/*")

@@ -141,6 +141,7 @@ def main():
         "files.zip": (file_scenarios.record_files, ["files.alloy", "outputs.alloy"]),
         "modules.zip": (file_scenarios.record_modules, ["modules.alloy", "outputs.alloy"]),
         "labels.zip": (file_scenarios.record_labels, ["promtail.yaml"]),
+        "import.zip": (file_scenarios.record_import, ["import.alloy"]),
         "sources.zip": (source_scenarios.record_sources, ["sources.alloy", "outputs.alloy"]),
     }
     for name in sys.argv[3:] or archives:

@@ -72,3 +72,10 @@ async fn docker_kubernetes_journal_cloudflare_and_aws_sources_resume() {
     let node = UpgradedNode::start_with(&recording, &files, &[EXPERIMENTAL], &environment).await;
     node.expect_exactly(&recording.expected().undelivered).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_of_a_collector_queue_resumes() {
+    let recording = Recording::extract(RELEASE_0_3_0, "import.zip");
+    let node = UpgradedNode::start(&recording, &["import.alloy"], &[EXPERIMENTAL]).await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
