@@ -43,7 +43,7 @@ pub(super) async fn cluster_status(State(app): State<Arc<App>>) -> Response {
 }
 
 /// Sets the fields `problems` and `warnings`, in the format of the status API.
-pub(crate) fn insert_problems(response: &mut Value, all: Vec<NodeProblem>) {
+fn insert_problems(response: &mut Value, all: Vec<NodeProblem>) {
     let (mut problems, mut warnings) = (Vec::new(), Vec::new());
     for problem in all {
         if problem.severity == ProblemSeverity::Warning {
