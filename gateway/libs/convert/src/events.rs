@@ -79,12 +79,6 @@ pub(crate) fn add_values_stage(stage: &str, values: Vec<(String, String)>, stage
     }
 }
 
-/// Adds a stage that promotes extracted values to labels of the same names.
-pub(crate) fn add_labels_stage(names: &[String], stages: &mut BlockBody) {
-    let same = names.iter().map(|name| (name.clone(), quote("")));
-    add_values_stage("stage.labels", same.collect(), stages);
-}
-
 /// Returns a template that renders `operand` if the value `name` exists.
 pub(crate) fn template_if_present(name: &str, operand: &str) -> String {
     format!("{{{{ if .{name} }}}}{{{{ {operand} }}}}{{{{ end }}}}")

@@ -65,7 +65,7 @@ fn settings_convert_exactly() {
     for (input, filter, output) in [
         ("", "", ""),
         ("Read_from_Head 1;Ignore_Older 1h30m", "", ""),
-        ("Generic.Encoding ShiftJIS;DB /a.db;DB.Sync off", "", ""),
+        ("Generic.Encoding GBK;DB /a.db;DB.Sync off", "", ""),
         ("Docker_Mode on;Multiline_Flush 5", "", ""),
         ("", "Name grep;Match *;Regex log (?!a)", ""),
         ("", "Name modify;Match *;Move_To_Start a;Move_To_End b", ""),

@@ -10,7 +10,7 @@ use crate::{
         directive::Directive,
         loki::{add_bridge, forward_to},
         statements::{StatementGroup, member_path},
-        strings::{alloy_expression, is_dynamic, ottl_literal},
+        strings::{is_dynamic, ottl_literal},
     },
 };
 

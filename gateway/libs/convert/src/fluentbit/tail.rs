@@ -59,11 +59,16 @@ pub(super) fn convert(
     let mut operators = join_lines(root, input);
     let record = if !operators.is_empty() {
         input.ignore("parser", "the multiline parser replaces it");
-        input.report_unread(
-            DiagnosticLevel::Inexact,
-            "`multiline.parser` or `docker_mode` replaces it",
-            |key, _| matches!(key, "multiline" | "multiline_flush" | "parser_firstline"),
+        input.ignore(
+            "multiline_flush parser_firstline",
+            "it applies only to `multiline`",
         );
+        if is_on(input, "multiline", false) {
+            input.approximate(
+                "multiline",
+                "`multiline.parser` or `docker_mode` replaces it",
+            );
+        }
         group.set(
             "time_unix_nano",
             &format!(r#"FluentTime({CONTAINER}["time"], "%FT%T.%L%z", "UTC")"#),
