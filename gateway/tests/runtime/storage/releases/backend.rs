@@ -35,7 +35,7 @@ impl ItemBackend {
             "/loki/api/v1/push" => find_item_names(&decompress()),
             _ => find_item_names(&body),
         };
-        let tenant = headers.get("x-scope-orgid");
+        let tenant = headers.get("x-scope-orgid").filter(|name| !name.is_empty());
         let tenant = tenant.map_or("none", |tenant| tenant.to_str().unwrap());
         // The query of a profile has its labels.
         let query = uri.query().filter(|_| uri.path() != "/ingest");

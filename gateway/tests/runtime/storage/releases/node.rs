@@ -141,7 +141,8 @@ impl UpgradedNode {
 
     /// Waits for a row of the metrics, with its value.
     pub(super) async fn expect_metric(&self, row: &str) {
-        let has_row = async || self.get("/metrics").await.lines().any(|line| line == row);
+        let is_row = |line: &str| line.strip_suffix(".0").unwrap_or(line) == row;
+        let has_row = async || self.get("/metrics").await.lines().any(is_row);
         assert!(wait_until(has_row).await, "missing {row}\n{}", self.log());
     }
 
