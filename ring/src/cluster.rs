@@ -11,12 +11,13 @@ use tokio::{
 };
 
 use crate::{
-    Health, KeyChecksum, KeyCosts, Load, Pins, ShardWorkload, State, Transport, View,
+    Features, Health, KeyChecksum, KeyCosts, Load, Pins, ShardWorkload, State, Transport, View,
+    feature::format_features,
     inbound::InboundFilter,
     liveness::LivenessTracker,
     member::{
-        self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, HANDOVER, LOAD, PEER, PINS,
-        ROUTING, SPREADABLE, STATE, VERSION, WORK, ZONE, format_hex,
+        self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, FEATURES, HANDOVER, LOAD, PEER,
+        PINS, ROUTING, SPREADABLE, STATE, VERSION, WORK, ZONE, format_hex,
     },
     spread,
     supervisor::{GossipSupervisor, highest_generation},
@@ -58,6 +59,8 @@ pub struct Options {
     pub certificate: Option<[u8; 32]>,
     /// The Corten version.
     pub version: String,
+    /// The features that this member announces.
+    pub features: Features,
 }
 
 /// The reason a member cannot join.
@@ -397,6 +400,7 @@ async fn find_duplicate(gossip: &GossipSupervisor) -> Option<SocketAddr> {
 fn initial_values(options: &Options, zone: Option<String>) -> Vec<(String, String)> {
     let values = [
         (ZONE, zone),
+        (FEATURES, Some(format_features(&options.features))),
         (ROUTING, Some(String::new())),
         (STATE, Some(State::Joining.to_string())),
         (VERSION, Some(options.version.clone())),
@@ -431,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zone_and_routing_are_published_before_the_state_and_version() {
+    fn zone_features_and_routing_are_published_before_the_state_and_version() {
         let options = Options {
             cluster: "test".to_owned(),
             name: "a".to_owned(),
@@ -441,9 +445,19 @@ mod tests {
             peer: None,
             certificate: None,
             version: "1.2.3".to_owned(),
+            features: Features::new(),
         };
         let values = initial_values(&options, Some("east".to_owned()));
         let keys: Vec<_> = values.into_iter().map(|(key, _)| key).collect();
-        assert_eq!(keys, ["availability_zone", "routing", "state", "version"]);
+        assert_eq!(
+            keys,
+            [
+                "availability_zone",
+                "features",
+                "routing",
+                "state",
+                "version"
+            ]
+        );
     }
 }

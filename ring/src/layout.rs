@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Pins, ZoneId};
+use crate::{Feature, Features, Pins, ZoneId};
 
 /// The names from which each receiver computes its keys, by component ID. Their meaning is the
 /// receiver's.
 pub type RoutingKeys = BTreeMap<String, Vec<String>>;
 
-/// The members, zones, pins and routing keys of a [`Ring`](crate::Ring). It is much smaller than the
-/// ring, and cheaper to build.
+/// The members, zones, pins, features and routing keys of a [`Ring`](crate::Ring). It is much
+/// smaller than the ring, and cheaper to build.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingLayout {
     /// Sorted and deduplicated.
     pub(crate) members: Vec<String>,
     pub(crate) zones: Vec<ZoneId>,
     pub(crate) pins: Pins,
+    features: Features,
     routing_keys: RoutingKeys,
 }
 
@@ -28,8 +29,26 @@ impl RingLayout {
             members: members.into_keys().collect(),
             zones: zones.unwrap_or_default(),
             pins,
+            features: Features::new(),
             routing_keys: RoutingKeys::new(),
         }
+    }
+
+    /// Sets the features that every member announces.
+    #[must_use]
+    pub fn with_features(mut self, features: Features) -> Self {
+        self.features = features;
+        self
+    }
+
+    /// The features that every member announces.
+    pub fn features(&self) -> &Features {
+        &self.features
+    }
+
+    /// Whether every member announces a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
     }
 
     /// Sets the agreed routing keys.
@@ -49,10 +68,11 @@ impl RingLayout {
         self.routing_keys.get(component).map(Vec::as_slice)
     }
 
-    /// Whether an item can have another key in the other layout, because a routing key or the set of
-    /// spread keys differs.
+    /// Whether an item can have another key in the other layout, because a feature, a routing key or
+    /// the set of spread keys differs.
     pub fn has_other_keys(&self, other: &Self) -> bool {
-        self.routing_keys != other.routing_keys
+        self.features != other.features
+            || self.routing_keys != other.routing_keys
             || self.pins.spread_keys().ne(other.pins.spread_keys())
     }
 

@@ -18,6 +18,7 @@ mod balance;
 mod cluster;
 mod codec;
 mod crypto;
+mod feature;
 mod inbound;
 mod key;
 mod layout;
@@ -41,6 +42,7 @@ pub use crypto::{
     CLOCK_TOLERANCE, DatagramRejection, Decryptor, Encryptor, MESSAGE_BYTES_MAX,
     SAFE_DATAGRAM_BYTES_MAX, SESSIONS_MAX,
 };
+pub use feature::{Feature, Features};
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
 pub use layout::{RingLayout, RoutingKeys};
 pub use liveness::SILENCE_MAX;

@@ -146,6 +146,7 @@ mod tests {
             peer: None,
             certificate: None,
             version: String::new(),
+            features: crate::Features::new(),
         };
         let node = Cluster::join(options("a", 1), &transport).await.unwrap();
         let peer = Cluster::join(options("b", 2), &transport).await.unwrap();

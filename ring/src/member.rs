@@ -70,6 +70,8 @@ pub struct Load {
 /// Peers receive values in the order of publication, which is alphabetical after a restart of gossip.
 /// The zone comes first, so that a member never appears to lack it.
 pub(crate) const ZONE: &str = "availability_zone";
+/// Published before the state and version, so that a member never appears to lack its features.
+pub(crate) const FEATURES: &str = "features";
 /// Published from the start, before the state and version. While a member appears to lack it, a
 /// 0.3.0 node drops the agreed routing keys, and so computes another ring.
 pub(crate) const ROUTING: &str = "routing";

@@ -9,8 +9,8 @@ use chitchat::ChitchatId;
 use tokio::time::Instant;
 
 use crate::{
-    KeyChecksum, KeyCosts, Member, Pins, Ring, RingLayout, State, ZoneId,
-    liveness::MemberObservation, member,
+    Feature, Features, KeyChecksum, KeyCosts, Member, Pins, Ring, RingLayout, State, ZoneId,
+    feature::parse_features, liveness::MemberObservation, member,
 };
 
 /// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
@@ -51,6 +51,7 @@ pub struct View {
     handovers: BTreeMap<String, (u64, String)>,
     conditions: BTreeMap<String, String>,
     zones: BTreeMap<String, String>,
+    features: BTreeMap<String, Features>,
     routing: BTreeMap<String, String>,
     superseded: bool,
     left_out: usize,
@@ -72,6 +73,7 @@ impl View {
             handovers: BTreeMap::new(),
             conditions: BTreeMap::new(),
             zones: BTreeMap::new(),
+            features: BTreeMap::new(),
             routing: BTreeMap::new(),
             superseded: false,
             left_out: 0,
@@ -169,6 +171,10 @@ impl View {
         if let Some(zone) = process.and_then(|process| member::read_zone(process.state)) {
             self.zones.insert(member.name.clone(), zone.to_owned());
         }
+        if let Some(names) = process.and_then(|process| process.state.get(member::FEATURES)) {
+            self.features
+                .insert(member.name.clone(), parse_features(names));
+        }
         if let Some(report) = process.and_then(|process| process.state.get(member::ROUTING)) {
             self.routing.insert(member.name.clone(), report.to_owned());
         }
@@ -215,7 +221,18 @@ impl View {
             let zone = self.zone(name).filter(|_| zones_apply);
             (name.to_owned(), zone.map(ZoneId::from_name))
         });
-        RingLayout::new(members, self.pins().clone())
+        let is_unanimous = |feature: &Feature| self.members_without(*feature).next().is_none();
+        let features = Feature::ALL.into_iter().filter(is_unanimous).collect();
+        RingLayout::new(members, self.pins().clone()).with_features(features)
+    }
+
+    /// The members that keep a feature from applying, because they do not announce it. Joining and
+    /// leaving ones count, because they must agree on the ring too.
+    pub fn members_without(&self, feature: Feature) -> impl Iterator<Item = &str> {
+        self.known_names().filter(move |name| {
+            let announced = self.features.get(*name);
+            announced.is_none_or(|features| !features.contains(&feature))
+        })
     }
 
     /// The availability zone of a live member.
@@ -338,7 +355,7 @@ mod tests {
     use super::*;
     use crate::{
         RingKey,
-        member::{CONFIGURATION, HANDOVER, PINS, STATE, VERSION, WORK},
+        member::{CONFIGURATION, FEATURES, HANDOVER, PINS, STATE, VERSION, WORK},
     };
 
     type Node = (ChitchatId, NodeState);
@@ -405,6 +422,26 @@ mod tests {
         assert_eq!(report(&starting, &left).unwrap(), ("old".to_owned(), false));
         assert_eq!(report(&back, &left).unwrap(), ("new".to_owned(), true));
         assert_eq!(report(&[], &[left, back].concat()), None);
+    }
+
+    #[test]
+    fn feature_applies_only_while_every_member_announces_it() {
+        let supported = |state, announced: Option<&str>| {
+            let mut nodes = [test_node("a", 1, State::Active), test_node("b", 1, state)];
+            nodes[0].1.set(FEATURES, "default-routing instance-keys");
+            nodes[1].1.set(VERSION, "1");
+            if let Some(names) = announced {
+                nodes[1].1.set(FEATURES, names);
+            }
+            let layout = build_view(&nodes, &[]).layout(&[]);
+            Feature::ALL.map(|feature| layout.supports(feature))
+        };
+        for state in [State::Joining, State::Active, State::Leaving] {
+            assert_eq!(supported(state, None), [false, false]);
+            assert_eq!(supported(state, Some("default-routing")), [true, false]);
+            let newer = "default-routing instance-keys unknown";
+            assert_eq!(supported(state, Some(newer)), [true, true]);
+        }
     }
 
     #[test]

@@ -45,6 +45,7 @@ fn member_options(name: &str, listen: SocketAddr, join: &[SocketAddr]) -> Option
         peer: None,
         certificate: None,
         version: "1".to_owned(),
+        features: ring::Feature::ALL.into(),
     }
 }
 

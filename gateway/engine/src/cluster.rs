@@ -54,7 +54,7 @@ pub(crate) use order_timeout::FailingQueues;
 pub use order_timeout::OrderTimeout;
 pub use owners::{OwnershipLease, OwnershipSnapshot};
 pub use ownership::KeyOwnership;
-pub use ring::{KeyChecksum, Load, Ring, RingKey, State, ZoneId};
+pub use ring::{Feature, KeyChecksum, Load, Ring, RingKey, State, ZoneId};
 pub use roster::Quorum;
 pub(crate) use routing::KeyAnnouncement;
 pub use routing::WantedKey;

@@ -117,6 +117,7 @@ pub(crate) async fn join(
         peer: Some(address),
         certificate: Some(rand::random()),
         version: "1".to_owned(),
+        features: ring::Feature::ALL.into(),
     };
     let cluster = Cluster::join(options, transport).await.unwrap();
     cluster.set_state(State::Active).await;

@@ -1,6 +1,6 @@
 //! Key ownership from this node's point of view.
 
-use ring::{Ring, RingKey, RingLayout, ZoneId};
+use ring::{Feature, Ring, RingKey, RingLayout, ZoneId};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -47,6 +47,10 @@ impl OwnershipSnapshot {
         let fingerprint = members.fold(pins, |hash, name| xxh64(name.as_bytes(), hash));
         let zones = ring.layout().zones().iter();
         let fingerprint = zones.fold(fingerprint, |hash, zone| xxh64(&zone.to_bytes(), hash));
+        let features = ring.layout().features().iter();
+        let fingerprint = features.fold(fingerprint, |hash, feature| {
+            xxh64(feature.name().as_bytes(), hash)
+        });
         let keys = ring.layout().routing_keys();
         let fingerprint = keys.fold(fingerprint, |hash, (component, names)| {
             let hash = xxh64(component.as_bytes(), hash ^ names.len() as u64);
@@ -73,6 +77,12 @@ impl OwnershipSnapshot {
     /// See [`RingLayout::routing_key`].
     pub fn routing_key(&self, component: &str) -> Option<&[String]> {
         self.ring()?.layout().routing_key(component)
+    }
+
+    /// Whether every member announces a feature. A node without a cluster has them all.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.ring()
+            .is_none_or(|ring| ring.layout().supports(feature))
     }
 
     /// See [`Ring::key_in_zone`].
@@ -187,6 +197,7 @@ mod tests {
             layout("a", None, "0"),
             layout("ab", None, "1\n0000000000000001, b"),
             layout("ab", Some("east"), "0"),
+            same.clone().with_features([Feature::DefaultRouting].into()),
             same.with_routing_keys([("receiver".to_owned(), Vec::new())].into()),
         ] {
             assert!(!owners.is_current(&other, true));

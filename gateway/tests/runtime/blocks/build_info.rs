@@ -89,6 +89,7 @@ async fn cluster_lists_members_with_and_without_a_commit() {
         peer: None,
         certificate: None,
         version: "0.1.0".into(),
+        features: ring::Features::new(),
     };
     let transport = ring::EncryptedUdp::new(ring::KeyRing::from_key(&ring::Key::public()));
     let old = ring::Cluster::join(options, &transport).await.unwrap();

@@ -112,7 +112,7 @@ impl KeyTenure {
         self.record_move(me, old, new, epoch);
         self.record_routing_keys(new, time);
         // State does not follow a target whose key changes, so it is stale at once.
-        if old.is_some_and(|old| changes_zones(old, new)) {
+        if old.is_some_and(|old| moves_all_keys(old, new)) {
             self.record_release(time);
         }
 
@@ -138,7 +138,7 @@ impl KeyTenure {
         new: &Ring,
         epoch: u64,
     ) {
-        let old = old.filter(|old| !changes_zones(old, new));
+        let old = old.filter(|old| !moves_all_keys(old, new));
         let previous = old.and_then(|ring| {
             let index = ring.members().iter().position(|member| member == me)?;
             Some((Arc::new(ring.clone()), index))
@@ -181,16 +181,17 @@ impl KeyTenure {
     }
 }
 
-/// Whether all keys count as moved, because targets may have other keys in the two rings.
-fn changes_zones(from: &Ring, to: &Ring) -> bool {
-    from.layout().has_other_zones(to.layout())
+/// Whether all keys count as moved, because targets may have other keys in the two rings, or pushed
+/// series may have an owner in only one of them.
+fn moves_all_keys(from: &Ring, to: &Ring) -> bool {
+    from.layout().has_other_zones(to.layout()) || from.layout().features() != to.layout().features()
 }
 
 /// Whether keys can move to a member of both rings: only from members that leave, through pins, or
-/// through a change of zones or routing keys.
+/// through a change of zones, features or routing keys.
 fn frees_keys(from: &Ring, to: &Ring) -> bool {
     from.pins() != to.pins()
-        || changes_zones(from, to)
+        || moves_all_keys(from, to)
         || from.layout().has_other_keys(to.layout())
         || from.members().iter().any(|member| !to.contains(member))
 }
@@ -207,7 +208,7 @@ fn unix_nanoseconds(time: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ring::{Pins, RingLayout, RoutingKeys, ZoneId};
+    use ring::{Feature, Pins, RingLayout, RoutingKeys, ZoneId};
 
     use super::*;
 
@@ -262,6 +263,20 @@ mod tests {
                 unix_nanoseconds(at(changed_at)),
                 "at {now}"
             );
+        }
+    }
+
+    #[test]
+    fn all_keys_move_when_a_feature_starts_or_ends() {
+        let without = Ring::new(["a", "b"].map(String::from));
+        let with = Ring::from_layout(without.layout().clone().with_features(Feature::ALL.into()));
+        let mut tenure = KeyTenure::default();
+        for (epoch, old, new) in [(1, &without, &with), (2, &with, &without)] {
+            tenure.record_move("a", Some(old), new, epoch);
+            for number in 0..100_u32 {
+                let key = RingKey::from_identity(&number.to_be_bytes());
+                assert_eq!(tenure.owned_since(key), epoch);
+            }
         }
     }
 

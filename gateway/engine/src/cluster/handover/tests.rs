@@ -35,6 +35,7 @@ async fn join_cluster(name: &str, port: u16, transport: &ChannelTransport) -> Ar
         peer: None,
         certificate: None,
         version: String::new(),
+        features: ring::Feature::ALL.into(),
     };
     Arc::new(Cluster::join(options, transport).await.unwrap())
 }

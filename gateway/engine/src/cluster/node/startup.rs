@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use ring::{Cluster, EncryptedUdp};
+use ring::{Cluster, EncryptedUdp, Feature};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -89,6 +89,7 @@ impl ClusterNode {
             // A 0.3.0 node makes handoff offers, and lists the applied rules, only if this starts
             // with `MAJOR.MINOR`.
             version: build_info::full_version(),
+            features: Feature::ALL.into(),
         };
         let cluster = Cluster::join_in_zone(joined, options.zone, &transport).await;
         let cluster = Arc::new(cluster.context("cannot join the cluster")?);

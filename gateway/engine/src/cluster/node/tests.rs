@@ -34,6 +34,7 @@ async fn start_node(directory: &Path, disk: MockDisk) -> (ClusterNode, Arc<Clust
         peer: None,
         certificate: None,
         version: String::new(),
+        features: ring::Feature::ALL.into(),
     };
     let transport = ChannelTransport::default();
     let cluster = Arc::new(Cluster::join(options, &transport).await.unwrap());

@@ -181,6 +181,7 @@ async fn join_cluster(host: &Host, services: &Services, storage: &Path) -> Arc<C
         peer: None,
         certificate: None,
         version: String::new(),
+        features: ring::Feature::ALL.into(),
     };
     let cluster = Arc::new(Cluster::join(options, host).await.unwrap());
 

@@ -155,6 +155,7 @@ impl SimulatedNode {
             peer: None,
             certificate: None,
             version: String::new(),
+            features: ring::Feature::ALL.into(),
         };
         let cluster = Arc::new(Cluster::join(options, &self.host).await.unwrap());
 

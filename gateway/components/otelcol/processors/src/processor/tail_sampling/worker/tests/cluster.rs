@@ -62,6 +62,7 @@ impl Network {
             peer: None,
             certificate: None,
             version: String::new(),
+            features: ring::Feature::ALL.into(),
         };
         let services = open_services(wal);
         let environment = NodeEnvironment {
