@@ -139,13 +139,9 @@ impl QueueConsumer {
     }
 
     /// Whether another queue has older data that must be delivered first.
-    fn must_wait(&self) -> bool {
-        self.slot.must_wait()
-            || self
-                .slot
-                .pair
-                .parked
-                .is_far_ahead(self.slot.location, &self.queue)
+    fn must_wait(&self, state: &RetryState) -> bool {
+        let is_far_ahead = |time| self.slot.pair.parked.must_wait(self.slot.location, time);
+        self.slot.must_wait() || state.held_from().is_some_and(is_far_ahead)
     }
 
     /// Whether an operator has paused this queue's destination.

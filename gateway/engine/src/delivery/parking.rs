@@ -14,13 +14,14 @@
 //! Series that [wait for another node](super::order) are held in the same way. Their queues lie side by
 //! side between level 0 and level 1, and each origin is in at most one of them.
 
+pub(super) mod lead;
 pub(super) mod patience;
 pub(super) mod stream_marks;
 
 use std::{
     collections::HashMap,
     sync::atomic::{AtomicU64, Ordering},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ use protos::Signal;
 use tokio::time::Instant;
 
 use self::{
+    lead::{BacklogLead, ParkedMinutes},
     patience::ParkedPatience,
     stream_marks::{StreamMark, StreamMarks},
 };
@@ -45,10 +47,6 @@ pub(super) const FIRST_PARKED: QueueLocation = QueueLocation::Parked(1);
 /// block the data behind it in a level that other failures use.
 pub(super) const LIMITED_PARKED: QueueLocation = QueueLocation::Parked(16);
 
-/// How far a backlog may get ahead of parked samples that are deliverable. Prometheus and Mimir
-/// reject a sample that is an hour behind the newest of any series.
-const BACKLOG_LEAD_MAX: Duration = Duration::from_secs(10 * 60);
-
 /// The origins at which a level accepts no new ones, which bounds its index to about 70 MiB.
 const ORIGINS_MAX: usize = 1_000_000;
 
@@ -62,6 +60,8 @@ pub(super) struct ParkedQueues {
     /// By depth.
     levels: Mutex<Vec<ParkedLevel>>,
     deliveries: AtomicU64,
+    /// It is locked after `levels`.
+    lead: Mutex<BacklogLead>,
     pub(super) marks: StreamMarks,
 }
 
@@ -71,7 +71,8 @@ struct ParkedLevel {
     queue: wal::Queue,
     /// For each order key, a position after its last record.
     origin_ends: HashMap<u64, wal::Position>,
-    /// The records before this position are in `origin_ends`.
+    minutes: ParkedMinutes,
+    /// The records before this position are in `origin_ends` and `minutes`.
     indexed_end: wal::Position,
     /// An earlier run or configuration has parked the records before this position.
     end_at_open: wal::Position,
@@ -93,6 +94,20 @@ impl ParkedLevel {
             let known_end = self.origin_ends.entry(origin).or_default();
             *known_end = end.max(*known_end);
         }
+    }
+
+    fn add_times(&mut self, times: impl IntoIterator<Item = i64>, end: wal::Position) {
+        for time in times {
+            self.minutes.add(time, end);
+        }
+    }
+
+    /// The timestamp of the oldest sample whose series it holds, rounded down.
+    fn oldest_sample(&mut self) -> Option<i64> {
+        if self.queue.pending_records() == 0 {
+            return None;
+        }
+        self.minutes.oldest(self.queue.first_pending())
     }
 
     /// Whether it has older data than a queue, for the origins that both have. An inherited queue may
@@ -118,6 +133,7 @@ impl ParkedQueues {
             format,
             levels,
             deliveries: AtomicU64::new(0),
+            lead: Mutex::default(),
             marks: StreamMarks::default(),
         }
     }
@@ -155,6 +171,7 @@ impl ParkedQueues {
             end_at_open: queue.end(),
             queue,
             origin_ends: HashMap::new(),
+            minutes: ParkedMinutes::default(),
             indexed_end: wal::Position::default(),
             not_before: None,
             is_failing: false,
@@ -266,6 +283,11 @@ impl ParkedQueues {
         }
     }
 
+    /// Records that samples with these timestamps were committed to a level, which holds their series.
+    pub(super) fn add_times(&self, location: QueueLocation, times: impl IntoIterator<Item = i64>) {
+        self.with_level(location, |level| level.add_times(times, level.queue.end()));
+    }
+
     /// Reads the origins of the records that an earlier run has parked. Blocks.
     pub(super) fn index(&self) -> Result<(), wal::Error> {
         for (location, queue) in self.queues() {
@@ -291,7 +313,11 @@ impl ParkedQueues {
                     }
                     let origins = self.read_origins(&stored);
                     let record_end = wal::Position::from_sequence(position.sequence() + 1);
-                    self.with_level(location, |level| level.add_origins(origins, record_end));
+                    let oldest = self.read_oldest_sample(&stored);
+                    self.with_level(location, |level| {
+                        level.add_origins(origins, record_end);
+                        level.add_times(oldest, record_end);
+                    });
                 }
                 self.with_level(location, |level| {
                     level.indexed_end = level.indexed_end.max(next.unwrap_or(end));
@@ -319,6 +345,12 @@ impl ParkedQueues {
             .flatten()
             .map(|run| self.format.order_key(run.identity))
             .collect()
+    }
+
+    fn read_oldest_sample(&self, stored: &StoredRecord) -> Option<i64> {
+        let body = self.format.has_series().then(|| stored.plain())?.ok()?;
+        let samples = self.format.samples(&body);
+        samples.iter().map(|sample| sample.time).min()
     }
 
     /// Delays the first attempt of an empty level. One with data has a backoff of its own.
@@ -383,24 +415,49 @@ impl ParkedQueues {
         self.with_level(location, runs_out) == Some(true)
     }
 
-    /// Whether sending the backlog of a queue could make deliverable samples in a deeper level too old
-    /// for the backend. Current data never waits.
-    pub(super) fn is_far_ahead(&self, location: QueueLocation, queue: &wal::Queue) -> bool {
-        if !self.format.has_series() {
-            return false;
+    /// Whether any level has samples that a backlog must not get far ahead of.
+    pub(super) fn has_samples(&self) -> bool {
+        let mut levels = self.levels.lock();
+        let has_samples = levels
+            .iter_mut()
+            .any(|level| level.oldest_sample().is_some());
+        if !has_samples {
+            self.lead.lock().end_wait();
         }
+        has_samples
+    }
 
-        let levels = self.levels.lock();
-        let deliverable = levels
-            .iter()
-            .filter(|level| level.is_below(location) && level.is_deliverable());
-        let oldest_parked = deliverable.filter_map(|level| level.queue.oldest()).min();
-        oldest_parked.is_some_and(|oldest_parked| {
-            queue.oldest().is_some_and(|oldest| {
-                oldest_parked + BACKLOG_LEAD_MAX < oldest
-                    && oldest + BACKLOG_LEAD_MAX < SystemTime::now()
-            })
-        })
+    /// The newest timestamp that a queue may send without making the samples of a deeper level, or its
+    /// `own_oldest` one, too old for the backend. After a long wait, samples that fail no longer count.
+    pub(super) fn lead_limit(&self, queue: QueueLocation, own_oldest: Option<i64>) -> Option<i64> {
+        let mut levels = self.levels.lock();
+        let lead = self.lead.lock();
+        let is_overdue = lead.is_overdue();
+        let deeper = levels
+            .iter_mut()
+            .filter(|level| level.is_below(queue) && !(is_overdue && level.is_failing));
+        let oldest = deeper.filter_map(ParkedLevel::oldest_sample);
+        let oldest = oldest.chain(own_oldest.filter(|_| !is_overdue)).min()?;
+        Some(lead.limit(oldest))
+    }
+
+    /// Whether a queue must wait before it sends a sample of this time. That starts the wait's timeout.
+    pub(super) fn must_wait(&self, queue: QueueLocation, time: i64) -> bool {
+        let limit = self.lead_limit(queue, None);
+        let must_wait = limit.is_some_and(|limit| time > limit);
+        if must_wait {
+            self.lead.lock().begin_wait();
+        }
+        must_wait
+    }
+
+    /// Records the newest timestamp of a delivered request. It is read only occasionally.
+    pub(super) fn record_newest_delivered(&self, read_newest: impl FnOnce() -> Option<i64>) {
+        let is_due = self.lead.lock().start_sampling();
+        if is_due {
+            let newest = read_newest();
+            self.lead.lock().record_delivered(newest);
+        }
     }
 }
 
@@ -417,7 +474,7 @@ mod tests {
             payload: "data".into(),
             attributes: bytes::Bytes::new(),
             items: 1,
-            accepted_at: SystemTime::now(),
+            accepted_at: std::time::SystemTime::now(),
         };
         wal.commit(vec![wal::Append {
             queues: (&queue).into(),

@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod decision;
+mod far_ahead;
 mod halving;
 mod isolation;
 mod itemized;

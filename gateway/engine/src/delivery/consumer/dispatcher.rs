@@ -129,7 +129,7 @@ impl<'a> RequestDispatcher<'a> {
             let slow_at = self.slow_at;
 
             let is_sending = self.end.is_none();
-            let wake_at = if consumer.must_wait() {
+            let wake_at = if consumer.must_wait(state) {
                 Some(Instant::now() + POLL_INTERVAL)
             } else {
                 state.policy.paused_until(Instant::now())
@@ -285,7 +285,7 @@ impl<'a> RequestDispatcher<'a> {
     /// Acknowledges a request that is done, or saves its progress for the retry.
     async fn task_ended(&mut self, (mut outgoing, result): TaskResult, state: &mut RetryState) {
         let consumer = self.consumer;
-        // If all its streams were held, it shows nothing about the backend.
+        // If all its items were held, it shows nothing about the backend.
         let was_sent = !outgoing.progress.is_deferred
             || outgoing.progress.pending_items() < outgoing.pending_items;
         if was_sent {

@@ -8,7 +8,7 @@ mod lagging;
 pub(super) mod limits;
 pub(crate) mod merged_request;
 mod merging;
-pub(super) mod order;
+pub(in crate::delivery) mod order;
 mod rebuild;
 pub(super) mod request_builder;
 pub(super) mod shards;

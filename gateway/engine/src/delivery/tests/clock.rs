@@ -32,6 +32,11 @@ pub(in crate::delivery) fn jitter() -> Option<f64> {
     START.get().map(|_| random("jitter"))
 }
 
+/// The timestamp of live samples, if this thread runs on the simulated clock.
+pub(in crate::delivery) fn current_timestamp() -> Option<i64> {
+    START.get().map(|_| super::simulation::START_TIME)
+}
+
 /// Stops the clock of this thread whenever this WAL is busy.
 pub(super) fn wait_for(wal: &wal::Wal) {
     WALS.with_borrow_mut(|wals| wals.push(wal.clone()));

@@ -16,6 +16,7 @@ mod gateway;
 mod invariants;
 mod loki;
 mod parking;
+mod partial_recovery;
 mod plain_sender;
 mod plan;
 mod response;
@@ -60,7 +61,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const RECOVERY_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The first timestamp of current data, in milliseconds.
-const START_TIME: i64 = 100 * AGE_MAX;
+pub(super) const START_TIME: i64 = 100 * AGE_MAX;
 
 /// One run.
 struct Simulation {
@@ -395,6 +396,13 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
 #[test]
 fn valid_items_pass_bad_ones_in_a_parked_queue() {
     run_cases("seed", [187, 244], async |seed| {
+        Simulation::new(seed).run().await
+    });
+}
+
+#[test]
+fn backlog_survives_a_partial_recovery() {
+    run_cases("seed", [548, 587, 868, 931], async |seed| {
         Simulation::new(seed).run().await
     });
 }

@@ -43,7 +43,10 @@ pub(crate) struct RequestProgress {
     pub(crate) shards: Option<Arc<ShardTracker>>,
     /// The streams that the current attempt omits, because earlier requests have lines of them.
     pub(crate) held_streams: Vec<u64>,
-    /// Whether only such streams are left, so that it waits without having failed.
+    /// The oldest timestamp of the samples that the current attempt omits, because they are far ahead
+    /// of others.
+    pub(crate) held_from: Option<i64>,
+    /// Whether only such streams or samples are left, so that it waits without having failed.
     pub(crate) is_deferred: bool,
     /// The streams that Loki might have been refusing when they were sent. They are parked as well.
     pub(super) suspected_streams: HashSet<u64>,

@@ -71,7 +71,8 @@ impl QueueConsumer {
         if progress.records.is_empty() {
             request.split_off_late_samples(progress);
         }
-        let held = take_held_lines(request, progress);
+        let mut held = take_held_lines(request, progress);
+        held.extend(self.take_far_ahead(request, progress));
         let is_unsent = std::mem::take(&mut progress.is_deferred) || progress.records.is_empty();
         if is_unsent && progress.shards.is_some() {
             split_by_stream(request, progress);
@@ -98,7 +99,12 @@ impl QueueConsumer {
         }
         sent?;
         progress.is_deferred = has_held;
+        if progress.held_from.is_some() {
+            // The wait does not count towards `max_elapsed_time`.
+            progress.since = None;
+        }
         if !has_held {
+            self.record_newest_delivered(request, progress);
             self.write_dead_letters(request, progress).await;
         }
         Ok(())

@@ -234,9 +234,12 @@ impl QueueConsumer {
         }
         self.ctx.services().wal().commit(appends).await?;
 
+        let samples = request.samples();
         for ((_, scope), (location, items)) in targets {
             if scope == ParkScope::Origins {
                 parked.hold(location, items.iter().map(origin_of));
+                let samples = items.iter().filter_map(|item| samples.get(*item as usize));
+                parked.add_times(location, samples.map(|sample| sample.time));
             }
         }
         Ok(())

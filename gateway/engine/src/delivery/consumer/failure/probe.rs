@@ -300,7 +300,11 @@ impl QueueConsumer {
             .positions()
             .find(|(record, _)| *record == candidate.record)?;
         let mut items = span.start + candidate.items.start..span.start + candidate.items.end;
+        if self.is_probe_far_ahead(&request, &items) {
+            return None;
+        }
         request.ensure_order(&mut saved);
+        let held = self.take_far_ahead(&request, &mut saved);
         self.divert_held_origins(&request, &mut saved);
         sender.separate_streams(&request, &mut saved);
 
@@ -349,6 +353,9 @@ impl QueueConsumer {
         // Any other response recurs when the data has its turn, as does a failure of remaining items.
         if is_final {
             let _ = sender.handle_response(response, &request, &mut progress, sub);
+            for sub in held {
+                progress.put_back(sub);
+            }
             progress.records = request.record_positions();
             state.record_reached(request.last());
             state.save(first.position, progress);

@@ -77,6 +77,12 @@ impl RetryState {
         saved.any(|progress| progress.failures.has_requested_delay())
     }
 
+    /// The timestamp that must be within reach before all deferred requests can continue.
+    pub(crate) fn held_from(&self) -> Option<i64> {
+        let deferred = self.saved.values().filter(|progress| progress.is_deferred);
+        deferred.filter_map(|progress| progress.held_from).max()
+    }
+
     pub(crate) fn forget(&mut self, first: wal::Position) {
         self.saved.remove(&first);
     }
