@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protos::{Signal, SplitGranularity, loki, profiles, prometheus};
+use protos::{MetricKind, Signal, SplitGranularity, loki, profiles, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
 use super::{bisect::item_order::ItemRun, origin_name::profile_service};
@@ -204,11 +204,12 @@ impl PayloadFormat {
     /// The samples of a request, in item order. Empty for formats without series.
     pub(super) fn samples(self, body: &Bytes) -> Vec<Sample> {
         let mut samples = Vec::new();
-        let mut push = |series, time, value| {
+        let mut push = |series, time, value, is_histogram| {
             samples.push(Sample {
                 series,
                 time,
                 value,
+                is_histogram,
             })
         };
 
@@ -217,13 +218,14 @@ impl PayloadFormat {
                 for series in prometheus::series(body) {
                     let identity = xxh64(series.labels().encoded(), 0);
                     for sample in series.samples() {
-                        push(identity, sample.timestamp, sample.value.to_bits());
+                        push(identity, sample.timestamp, sample.value.to_bits(), false);
                     }
                     for histogram in series.histograms() {
                         push(
                             identity,
                             histogram.timestamp(),
                             xxh64(histogram.encoded(), 0),
+                            true,
                         );
                     }
                 }
@@ -231,7 +233,8 @@ impl PayloadFormat {
             Self::Otlp(Signal::Metrics) => {
                 for (series, point) in otlp_series::points(body) {
                     let milliseconds = (point.time_unix_nano() / 1_000_000) as i64;
-                    push(series, milliseconds, xxh64(point.bytes(), 0));
+                    let is_histogram = point.kind() == MetricKind::ExponentialHistogram;
+                    push(series, milliseconds, xxh64(point.bytes(), 0), is_histogram);
                 }
             }
             Self::Otlp(_) | Self::Loki | Self::Profile | Self::OtlpProfiles => {}
@@ -321,6 +324,8 @@ pub(crate) struct Sample {
     pub(crate) time: i64,
     /// The bits of the value, or a hash of it.
     value: u64,
+    /// Whether it is a native or an exponential histogram.
+    pub(crate) is_histogram: bool,
 }
 
 /// The numbers of the samples that are older than an earlier one of their series, or have the same

@@ -12,7 +12,9 @@ use super::{
     },
     rejections::{
         OUT_OF_ORDER,
-        RejectionCause::{EmptyMetric, Expired, Item, MetricType, Origin, Premature, Stale},
+        RejectionCause::{
+            EmptyMetric, Expired, Item, MetricType, NativeHistogram, Origin, Premature, Stale,
+        },
         ValidItemsOutcome::RolledBack,
     },
 };
@@ -106,8 +108,8 @@ pub(super) static MODEL: BackendModel = BackendModel {
             ],
         ),
         rule(
-            &[500],
-            Rejected("unsupported", RolledBack, Origin),
+            &[400, 500],
+            Rejected("unsupported", RolledBack, NativeHistogram),
             &["native histograms are disabled"],
         ),
         rule(

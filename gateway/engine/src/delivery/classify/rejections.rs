@@ -37,6 +37,8 @@ pub enum RejectionCause {
     Origin,
     /// The type or temporality of its OTLP metric.
     MetricType,
+    /// It is a native histogram, and the backend accepts none.
+    NativeHistogram,
     /// An OTLP metric without points. No item is at fault.
     EmptyMetric,
     /// Its timestamp. The backend already has the item, or a newer one of the same series.
@@ -75,7 +77,7 @@ pub fn look_up(signal: Signal, message: &str) -> KnownRejection {
 
 /// Empties the values of the label sets that a message quotes, such as `{error="no org id"}`. They
 /// are a client's data and must not decide how the response is classified.
-pub(super) fn without_label_values(message: &str) -> String {
+pub(in crate::delivery) fn without_label_values(message: &str) -> String {
     let mut stripped = String::new();
     let mut is_in_labels = false;
     let mut characters = message.chars();

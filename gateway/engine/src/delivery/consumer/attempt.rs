@@ -4,6 +4,7 @@ mod dead_letters;
 mod decision;
 mod far_ahead;
 mod halving;
+mod histograms;
 mod isolation;
 mod itemized;
 pub(super) mod progress;

@@ -13,6 +13,7 @@ mod comparison;
 mod delivery_rules;
 mod fan_out;
 mod gateway;
+mod histograms;
 mod invariants;
 mod loki;
 mod parking;

@@ -2,13 +2,14 @@
 
 use std::{
     collections::BTreeMap,
+    sync::LazyLock,
     time::{Duration, SystemTime},
 };
 
 use futures::FutureExt;
 use tokio::time::Instant;
 
-use super::progress::RequestProgress;
+use super::{histograms::RequestHistograms, progress::RequestProgress};
 use crate::{
     batch::CodecError,
     delivery::{
@@ -88,6 +89,7 @@ impl QueueConsumer {
         progress: &RequestProgress,
     ) -> Result<Vec<DeadLetter>, CodecError> {
         let mut letters = Vec::new();
+        let histograms = LazyLock::new(|| RequestHistograms::new(request));
         for loss in progress.losses() {
             let Some(message) = &loss.message else {
                 continue;
@@ -110,7 +112,7 @@ impl QueueConsumer {
                     first: first - span.start,
                     items: counted,
                     request_items: loss.partly_stored.as_ref().map(|_| items.len() as u64),
-                    is_capped: loss.is_capped,
+                    is_capped: loss.is_capped || histograms.are_rejected(loss.reason, items),
                     reason: loss.reason.to_owned(),
                     message: message.clone(),
                     refused_at: SystemTime::now(),

@@ -8,7 +8,7 @@ use super::{progress::RequestProgress, sub_request::SubRequest};
 use crate::delivery::consumer::window::merged_request::MergedRequest;
 
 /// The second half of a sub-request, by item number.
-pub(super) struct SecondHalf(HashSet<u64>);
+pub(super) struct SecondHalf(pub(super) HashSet<u64>);
 
 impl SecondHalf {
     /// Groups items by a key, and takes the groups that appear last. Returns `None` for one group.

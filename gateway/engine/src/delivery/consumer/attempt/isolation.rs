@@ -8,6 +8,7 @@ use protos::Signal;
 
 use super::{
     halving::SecondHalf,
+    histograms::RequestHistograms,
     progress::{ParkScope, RequestProgress},
     request_sender::RequestSender,
     sub_request::SubRequest,
@@ -52,7 +53,9 @@ impl RequestSender {
             // The search in a parked queue delays no other data, so it needs no budget.
             let has_budget =
                 |_: &SecondHalf| self.slot.location.is_parked() || self.halving_budget.try_spend();
-            let half = SecondHalf::by_record(request, items).or_else(|| {
+            let by_type = || RequestHistograms::new(request).second_half(items);
+            let half = SecondHalf::by_record(request, items).or_else(by_type);
+            let half = half.or_else(|| {
                 let half = SecondHalf::by_key(items, key_of).or_else(by_item);
                 half.filter(has_budget)
             });

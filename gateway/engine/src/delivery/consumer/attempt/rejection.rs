@@ -4,6 +4,7 @@ use protos::Signal;
 
 use super::{
     halving::SecondHalf,
+    histograms::{RequestHistograms, is_about_histograms},
     progress::RequestProgress,
     request_sender::RequestSender,
     sub_request::{SendState, SubRequest},
@@ -60,6 +61,8 @@ impl RequestSender {
         let rejected = rejection.rejected.unwrap_or(items);
         let rejected = rejected.min(items.saturating_sub(stored_before)).max(1);
         let is_capped = is_capped(self.key.signal, rejection, items);
+        let is_capped = is_capped
+            || RequestHistograms::new(request).explain(rejection, &progress.items(&sub.range));
         progress.reject_some(&sub, rejected, reason, message, is_capped);
     }
 
@@ -88,7 +91,16 @@ impl RequestSender {
         }
 
         let before = sub.items();
-        self.remove_named(rejection, request, progress, &mut sub);
+        let histograms = RequestHistograms::new(request);
+        if rejection.cause == RejectionCause::NativeHistogram {
+            request.ensure_order(progress);
+            if let Some(part) = progress.split_off(&mut sub, |item, _| histograms.contains(item)) {
+                let message = rejection.message.clone();
+                progress.lose(part.range, rejection.reason, Some(message));
+            }
+        } else {
+            self.remove_named(rejection, request, progress, &mut sub);
+        }
         if sub.items() < before {
             if sub.items() > 0 {
                 progress.put_back(sub);
@@ -103,20 +115,36 @@ impl RequestSender {
         let within_record = || match rejection.cause {
             RejectionCause::Expired | RejectionCause::Premature => by_time(),
             RejectionCause::Stale => by_time().or_else(by_origin),
-            RejectionCause::Origin | RejectionCause::EmptyMetric => by_origin(),
+            RejectionCause::Origin
+            | RejectionCause::EmptyMetric
+            | RejectionCause::NativeHistogram => by_origin(),
             RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
             RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
         };
+        let has_only_histograms = histograms.contains_all(items);
+        let budget = if has_only_histograms {
+            &self.histogram_halving_budget
+        } else {
+            &self.halving_budget
+        };
         // A record has only a few metric types, so separating them needs no budget.
-        let has_budget =
-            || rejection.cause == RejectionCause::MetricType || self.halving_budget.try_spend();
+        let has_budget = || rejection.cause == RejectionCause::MetricType || budget.try_spend();
+        let may_be_about_type = matches!(
+            rejection.cause,
+            RejectionCause::Item | RejectionCause::Origin
+        );
         let half = SecondHalf::by_record(request, items)
+            .or_else(|| histograms.second_half(items).filter(|_| may_be_about_type))
             .or_else(|| within_record().filter(|_| has_budget()));
         if let Some(half) = half {
             return half.split(progress, sub);
         }
 
+        // A backend that rejects only histograms is not misconfigured.
+        let is_about_type = has_only_histograms
+            && (progress.has_accepted_part || is_about_histograms(&rejection.full_message));
         if rejection.valid_items == ValidItemsOutcome::Unknown
+            && !is_about_type
             && let Some(item) = items.first()
         {
             self.health

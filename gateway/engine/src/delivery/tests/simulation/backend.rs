@@ -51,6 +51,12 @@ pub(super) const AGE_MAX: i64 = 3_600_000;
 /// The series of the elected and the standby replica of an HA pair.
 pub(super) const HA_REPLICAS: [Range<u32>; 2] = [400_000..400_002, 400_002..400_004];
 
+/// The series whose remote write samples are native histograms.
+pub(super) const HISTOGRAM_SERIES: Range<u32> = 900_000..901_000;
+
+/// The tag of a native histogram's sum, which holds the ID.
+const SUM_TAG: u8 = 0x19;
+
 /// A sample, line, span or profile. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimulatedItem {
@@ -104,6 +110,8 @@ pub(super) enum FailureMode {
     ProxyPage,
     /// Prometheus's 500 for delta temporality.
     Deltas,
+    /// The 500 of Prometheus 2 for a native histogram.
+    HistogramsDisabled,
     /// Another permanent error with status 500: Prometheus's for a histogram, or Pyroscope's for an
     /// empty profile.
     KnownError,
@@ -236,7 +244,14 @@ impl BackendProtocol {
                         labels.push(name, value);
                     }
                     labels.encode(&mut encoded).unwrap();
-                    writer.sample(&encoded, f64::from(item.id), item.time, None);
+                    let value = f64::from(item.id);
+                    if HISTOGRAM_SERIES.contains(&item.series) {
+                        let sum = [&[SUM_TAG][..], &value.to_le_bytes()].concat();
+                        let series = writer.begin(&encoded);
+                        series.histogram(&sum, item.time, None).finish();
+                    } else {
+                        writer.sample(&encoded, value, item.time, None);
+                    }
                 }
                 writer.take().0.into()
             }
@@ -324,8 +339,13 @@ impl BackendProtocol {
     pub(super) fn decode(self, body: &Bytes) -> Vec<u32> {
         match self {
             Self::RemoteWrite | Self::RemoteWrite2 => {
-                let samples = prometheus::series(body).flat_map(|series| series.samples());
-                samples.map(|sample| sample.value as u32).collect()
+                let values = prometheus::series(body).flat_map(|series| {
+                    let sums = series.histograms().map(|histogram| {
+                        f64::from_le_bytes(histogram.encoded()[1..9].try_into().unwrap())
+                    });
+                    series.samples().map(|sample| sample.value).chain(sums)
+                });
+                values.map(|value| value as u32).collect()
             }
             Self::OtlpMetrics => otlp_series::points(body)
                 .map(|(_, point)| point.number().unwrap() as u32)
@@ -426,6 +446,9 @@ impl ModelBackend {
                 ModelResponse::new(400, PROXY_PAGE).with_header(CONTENT_TYPE, "text/html")
             }
             FailureMode::Deltas => ModelResponse::new(500, DELTAS),
+            FailureMode::HistogramsDisabled => {
+                ModelResponse::new(500, "native histograms are disabled")
+            }
             FailureMode::KnownError if self.protocol.has_series() => {
                 ModelResponse::new(500, INVALID_SCALE)
             }
