@@ -118,7 +118,7 @@ fn name_validation(converter: &mut Converter, job: &YamlNode, body: &mut BlockBo
     }
 }
 
-/// Whether an endpoint uses remote write 2.0, which always has metadata and native histograms.
+/// Whether an endpoint uses remote write 2.0, which always has metadata.
 pub(crate) fn uses_version_2(endpoint: &YamlNode) -> bool {
     endpoint.text_of("protobuf_message") == "io.prometheus.write.v2.Request"
 }
@@ -136,7 +136,7 @@ const ENDPOINT: &[FieldMapping] = &[
     duration("remote_timeout").default("30s"),
     map("headers"),
     boolean("send_exemplars").default("true"),
-    boolean("send_native_histograms"),
+    boolean("send_native_histograms").default("true"),
     text("protobuf_message").default("prometheus.WriteRequest"),
     boolean("round_robin_dns"),
     ignored(
@@ -436,11 +436,7 @@ pub(crate) fn add_remote_write(
     }
 
     for endpoint in endpoints {
-        let mut endpoint = endpoint.clone();
-        if uses_version_2(&endpoint) {
-            endpoint.set_default("send_native_histograms", "true");
-        }
-        let endpoint = converter.convert(ENDPOINT, &endpoint);
+        let endpoint = converter.convert(ENDPOINT, endpoint);
         write.block("endpoint", endpoint);
     }
 

@@ -88,10 +88,10 @@ async fn external_labels_are_added_without_rules() {
 #[tokio::test]
 async fn disabled_exemplars_and_histograms_are_omitted() {
     for (arguments, count) in [
-        ("", 3),
-        ("send_exemplars = false", 2),
-        ("send_exemplars = false\n send_native_histograms = true", 3),
-        ("send_native_histograms = true", 4),
+        ("", 4),
+        ("send_exemplars = false", 3),
+        ("send_exemplars = false\n send_native_histograms = false", 2),
+        ("send_native_histograms = false", 3),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
@@ -114,7 +114,7 @@ async fn disabled_exemplars_and_histograms_are_omitted() {
         );
         assert_eq!(
             histograms,
-            arguments.contains("send_native_histograms"),
+            !arguments.contains("send_native_histograms"),
             "{arguments}"
         );
         assert!(gateway.drained().await.is_empty());
@@ -148,7 +148,7 @@ async fn metadata_is_sent_at_the_configured_interval() {
         .await;
         for arrived in 1..=3 {
             gateway.send(&everything()).await;
-            backend.until(3 * arrived).await;
+            backend.until(4 * arrived).await;
         }
         let taken = backend.taken();
         let found: Vec<bool> = taken

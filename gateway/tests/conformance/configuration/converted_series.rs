@@ -213,8 +213,8 @@ scrape_configs:
       - targets: ['SERVER']
         labels: {__scrape_native_histograms__: 'true', __convert_classic_histograms_to_nhcb__: 'true'}
 remote_write:
-  - {url: 'http://SERVER/write', send_native_histograms: true}
-  - {url: 'http://SERVER/write', name: floats}";
+  - {url: 'http://SERVER/write'}
+  - {url: 'http://SERVER/write', name: floats, send_native_histograms: false}";
     let collector = server.start_gateway("prometheus", yaml).await;
 
     server

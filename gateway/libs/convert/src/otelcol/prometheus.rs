@@ -278,7 +278,7 @@ const WRITE: &[FieldMapping] = &[
             map("headers"),
             texts("include_metadata_keys"),
             text("proxy_url"),
-            boolean("send_native_histograms").absent("true"),
+            boolean("send_native_histograms").default("true"),
             duration("timeout").named("remote_timeout").default("30s"),
             text("protobuf_message").default("prometheus.WriteRequest"),
             custom("tls", convert_tls),

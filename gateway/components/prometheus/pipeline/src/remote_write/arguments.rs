@@ -92,8 +92,9 @@ pub struct EndpointBlock {
     /// Whether exemplars are sent.
     #[attr(default = true)]
     pub(super) send_exemplars: bool,
-    /// Whether native histograms are sent.
-    #[attr(default = false)]
+    /// Whether native histograms are sent. If the backend rejects them, they become capped dead
+    /// letters, and the float samples of their requests are still delivered. Alloy's default is `false`.
+    #[attr(default = true)]
     pub(super) send_native_histograms: bool,
     /// Bandwidth limit and priorities for a slow or metered network link.
     #[block(default)]
