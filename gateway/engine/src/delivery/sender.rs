@@ -255,7 +255,6 @@ impl QueueSender {
             codec: self.settings.codec,
             permits,
             halving_budget: HalvingBudget::default(),
-            histogram_halving_budget: HalvingBudget::default(),
             context_keys: self.settings.context_keys.clone(),
             link: LinkWindow::new(self.destination.timeout()),
             health: BackendHealth::default(),

@@ -12,15 +12,27 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The halvings that are possible at once, which find a few bad items among thousands.
 const BURST: u32 = 32;
 
-/// A token bucket, kept as the time at which it is full again.
+/// What a halving separates. Each kind has its own budget, so that a search that finds no valid item
+/// does not prevent one that would.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HalvingKind {
+    /// Older from newer samples, which saves the end of a record that is partly out of order.
+    Timestamps,
+    /// Native histograms from each other. A backend may reject them all.
+    Histograms,
+    /// Other origins or items.
+    Items,
+}
+
+/// A token bucket for each kind, kept as the time at which it is full again.
 #[derive(Debug, Default)]
-pub(crate) struct HalvingBudget(Mutex<Option<Instant>>);
+pub(crate) struct HalvingBudget(Mutex<[Option<Instant>; 3]>);
 
 impl HalvingBudget {
     /// Uses up one halving, and returns whether there was one.
-    pub(crate) fn try_spend(&self) -> bool {
+    pub(crate) fn try_spend(&self, kind: HalvingKind) -> bool {
         let now = Instant::now();
-        let mut full_at = self.0.lock();
+        let full_at = &mut self.0.lock()[kind as usize];
         let next = full_at.map_or(now, |full_at| full_at.max(now)) + INTERVAL;
         let is_available = next <= now + INTERVAL * BURST;
         if is_available {
@@ -31,7 +43,8 @@ impl HalvingBudget {
 
     /// Whether a new budget would allow no more than this one.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.lock().is_none_or(|at| at <= Instant::now())
+        let full_at = *self.0.lock();
+        full_at.iter().flatten().all(|at| *at <= Instant::now())
     }
 }
 
@@ -42,8 +55,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn allows_a_burst_and_then_one_halving_per_second() {
         let budget = HalvingBudget::default();
-        let spend_all = || (0..100).filter(|_| budget.try_spend()).count();
+        let spend_all = || {
+            (0..100)
+                .filter(|_| budget.try_spend(HalvingKind::Items))
+                .count()
+        };
         assert_eq!(spend_all(), 32);
+        assert!(budget.try_spend(HalvingKind::Timestamps));
 
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(spend_all(), 3);

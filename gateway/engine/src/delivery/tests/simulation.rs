@@ -403,7 +403,14 @@ fn valid_items_pass_bad_ones_in_a_parked_queue() {
 
 #[test]
 fn backlog_survives_a_partial_recovery() {
-    run_cases("seed", [548, 587, 868, 931], async |seed| {
+    run_cases("seed", [548, 587, 931], async |seed| {
+        Simulation::new(seed).run().await
+    });
+}
+
+#[test]
+fn valid_end_of_an_overtaken_backlog_is_delivered() {
+    run_cases("seed", [868], async |seed| {
         Simulation::new(seed).run().await
     });
 }

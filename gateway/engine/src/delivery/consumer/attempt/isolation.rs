@@ -15,6 +15,7 @@ use super::{
 };
 use crate::delivery::{
     RetryCause,
+    bisect::budget::HalvingKind,
     consumer::{failure::retryable::RetryableFailure, window::merged_request::MergedRequest},
     parking::LIMITED_PARKED,
 };
@@ -51,8 +52,9 @@ impl RequestSender {
                 SecondHalf::by_key(items, |item| item).filter(|_| may_pass)
             };
             // The search in a parked queue delays no other data, so it needs no budget.
-            let has_budget =
-                |_: &SecondHalf| self.slot.location.is_parked() || self.halving_budget.try_spend();
+            let has_budget = |_: &SecondHalf| {
+                self.slot.location.is_parked() || self.halving_budget.try_spend(HalvingKind::Items)
+            };
             let by_type = || RequestHistograms::new(request).second_half(items);
             let half = SecondHalf::by_record(request, items).or_else(by_type);
             let half = half.or_else(|| {

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::delivery::{
     PayloadFormat, Rejection,
-    bisect::error_parser::{RejectionRules, count_named_lines, split_by_reason},
+    bisect::{
+        budget::HalvingKind,
+        error_parser::{RejectionRules, count_named_lines, split_by_reason},
+    },
     classify::{
         capping::is_capped,
         rejections::{RejectionCause, ValidItemsOutcome},
@@ -110,32 +113,40 @@ impl RequestSender {
 
         let order = request.ensure_order(progress);
         let items = order.items(&sub.range);
-        let by_time = || SecondHalf::by_time(request, items);
+        let has_only_histograms = histograms.contains_all(items);
+        let item_kind = if has_only_histograms {
+            HalvingKind::Histograms
+        } else {
+            HalvingKind::Items
+        };
+        let budgeted =
+            |half: Option<SecondHalf>, kind| half.filter(|_| self.halving_budget.try_spend(kind));
         let by_origin = || SecondHalf::by_key(items, |item| order.origin_of(item));
         let within_record = || match rejection.cause {
-            RejectionCause::Expired | RejectionCause::Premature => by_time(),
-            RejectionCause::Stale => by_time().or_else(by_origin),
+            RejectionCause::Expired | RejectionCause::Premature => {
+                budgeted(SecondHalf::by_time(request, items), HalvingKind::Timestamps)
+            }
+            RejectionCause::Stale => match SecondHalf::by_time(request, items) {
+                None => budgeted(by_origin(), item_kind),
+                half => budgeted(half, HalvingKind::Timestamps),
+            },
             RejectionCause::Origin
             | RejectionCause::EmptyMetric
-            | RejectionCause::NativeHistogram => by_origin(),
+            | RejectionCause::NativeHistogram => budgeted(by_origin(), item_kind),
+            // A record has only a few metric types, so separating them needs no budget.
             RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
-            RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
+            RejectionCause::Item => {
+                let half = by_origin().or_else(|| SecondHalf::by_key(items, |item| item));
+                budgeted(half, item_kind)
+            }
         };
-        let has_only_histograms = histograms.contains_all(items);
-        let budget = if has_only_histograms {
-            &self.histogram_halving_budget
-        } else {
-            &self.halving_budget
-        };
-        // A record has only a few metric types, so separating them needs no budget.
-        let has_budget = || rejection.cause == RejectionCause::MetricType || budget.try_spend();
         let may_be_about_type = matches!(
             rejection.cause,
             RejectionCause::Item | RejectionCause::Origin
         );
         let half = SecondHalf::by_record(request, items)
             .or_else(|| histograms.second_half(items).filter(|_| may_be_about_type))
-            .or_else(|| within_record().filter(|_| has_budget()));
+            .or_else(within_record);
         if let Some(half) = half {
             return half.split(progress, sub);
         }

@@ -53,8 +53,6 @@ pub(crate) struct RequestSender {
     /// Limits the bytes in flight of this queue.
     pub(crate) link: LinkWindow,
     pub(crate) halving_budget: HalvingBudget,
-    /// The budget for parts that have only native histograms, which may all be rejected.
-    pub(crate) histogram_halving_budget: HalvingBudget,
     pub(crate) health: BackendHealth,
     pub(crate) limits: RequestLimits,
     pub(in crate::delivery) slot: QueueSlot,
