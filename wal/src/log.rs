@@ -544,17 +544,23 @@ impl Wal {
     }
 
     /// The pending bytes, and the remaining capacity or `None` if it is unlimited.
-    /// The space of [expendable](Queue::make_expendable) queues counts as remaining.
+    /// The space of [expendable](Queue::make_expendable) queues is not pending, and counts as
+    /// remaining unless it is protected.
     pub fn room(&self) -> (u64, Option<u64>) {
         let index = self.inner.shared.index();
         let live = index.live_bytes();
         let expendable = index.expendable_bytes(None);
         drop(index);
 
-        let remaining = self
-            .shared()
-            .room_bytes(live)
-            .map(|free| free.saturating_add(expendable));
+        let remaining = self.shared().room_bytes(live).map(|free| {
+            if expendable == 0 {
+                return free;
+            }
+            let index = self.inner.shared.index();
+            let mut group = group::CommitGroup::default();
+            let scope = index.scope_of_all_pools(true, free.saturating_add(live), &mut group);
+            free.saturating_add(index.evictable_bytes(&scope))
+        });
         (live.saturating_sub(expendable), remaining)
     }
 

@@ -7,8 +7,8 @@ use crate::batch::{QueueKey, component_of};
 
 impl App {
     /// Marks the queues of components and endpoints that are not in the configuration, so that the
-    /// WAL evicts them first when it runs out of space. Returns the pending items of those
-    /// destinations that no longer deliver.
+    /// WAL leaves space beside them, and evicts them for sources that cannot wait. Returns the
+    /// pending items of those destinations that no longer deliver.
     pub(super) async fn mark_orphans(&self) -> BTreeMap<String, u64> {
         let views = self.components().await;
         let mut leaving = self.engine.leaving().await;
@@ -69,9 +69,8 @@ impl App {
             tracing::warn!(
                 component,
                 items,
-                "the WAL has data queued for a component that is not in the configuration; it \
-                 is kept until space runs out. Restore the component, or use `corten queue move` \
-                 or `corten queue drop`"
+                "the WAL has data queued for a component that is not in the configuration. \
+                 Restore the component, or use `corten queue move` or `corten queue drop`"
             );
         }
     }

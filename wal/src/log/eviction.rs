@@ -14,6 +14,7 @@ use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
+use crate::log::expendable::EvictionScope;
 use crate::log::fair_share::is_short_of_space;
 use crate::log::fetch;
 use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
@@ -129,11 +130,13 @@ impl WalWriter {
                 CommitRefusal::Queue { id, over: excess } => {
                     self.evict_for_limits(id, excess, submission.may_evict())?
                 }
-                CommitRefusal::Log { over: excess } => self.evict_for_budget(excess)?,
+                CommitRefusal::Log { over: excess } => {
+                    self.evict_for_budget(excess, group, submission.can_retry())?;
+                }
                 // The file system reports freed space late, so the commit replaces the dropped
                 // records instead of being checked again, which would drop far too much.
                 CommitRefusal::Share { id } => {
-                    self.evict_for_share(id, bytes, group, submission.may_evict())?;
+                    self.evict_for_share(id, bytes, group, submission)?;
                     compensated.push(id);
                 }
             }
@@ -171,8 +174,17 @@ impl WalWriter {
     }
 
     /// Makes space in a WAL that is over its budget.
-    fn evict_for_budget(&mut self, excess: u64) -> Result<(), CommitError> {
-        if self.evict_expendable(None, excess) || self.evict_orphan(excess) {
+    fn evict_for_budget(
+        &mut self,
+        excess: u64,
+        group: &mut CommitGroup,
+        can_retry: bool,
+    ) -> Result<(), CommitError> {
+        let capacity = group.free_bytes().saturating_add(group.live_bytes_max());
+        let index = self.shared.index();
+        let scope = index.scope_of_all_pools(can_retry, capacity, group);
+        drop(index);
+        if self.evict_expendable(&scope, excess) || !can_retry && self.evict_orphan(excess) {
             return Ok(());
         }
 
@@ -184,31 +196,39 @@ impl WalWriter {
         }
     }
 
+    /// Makes some space on a full disk for the next commits.
+    pub(crate) fn evict_for_disk(&mut self, can_retry: bool) {
+        let index = self.shared.index();
+        let mut group = CommitGroup::default();
+        let scope = index.scope_of_all_pools(can_retry, index.live_bytes(), &mut group);
+        drop(index);
+        if !self.evict_expendable(&scope, 1) && !can_retry {
+            self.evict_orphan(0);
+        }
+    }
+
     /// Drops at least `bytes` for a queue whose share is used up: from an expendable queue, from an
-    /// orphaned queue if the WAL is short of space, or from the queue's own destination if its policy
-    /// allows that.
+    /// orphaned queue if the WAL is short of space and the commit cannot be retried, or from the
+    /// queue's own destination if its policy allows that.
     fn evict_for_share(
         &mut self,
         id: u32,
         bytes: u64,
-        group: &CommitGroup,
-        may_evict: bool,
+        group: &mut CommitGroup,
+        submission: &CommitSubmission,
     ) -> Result<(), CommitError> {
         let index = self.shared.index();
-        let Some(queue) = index.queue(id) else {
+        if index.queue(id).is_none() {
             return Ok(());
-        };
-        let is_expendable = queue.expendable_in.is_some();
-        let pool = queue.share_pool().cloned();
+        }
+        let can_retry = submission.can_retry();
         let free = group.free_bytes();
-        let evicts_any_pool = is_short_of_space(bytes, index.expendable_bytes(None), free, group);
+        let scope = index.eviction_scope(id, bytes, can_retry, free, group);
         let evicts_orphans =
-            !is_expendable && is_short_of_space(bytes, index.orphaned_bytes(), free, group);
+            !can_retry && is_short_of_space(bytes, index.orphaned_bytes(), free, group);
         drop(index);
 
-        let pool = pool.filter(|_| !evicts_any_pool);
-        if self.evict_expendable(pool.as_ref(), bytes) || evicts_orphans && self.evict_orphan(bytes)
-        {
+        if self.evict_expendable(&scope, bytes) || evicts_orphans && self.evict_orphan(bytes) {
             return Ok(());
         }
 
@@ -222,43 +242,49 @@ impl WalWriter {
 
         let mut plan = EvictionPlan::for_wal(bytes);
         plan.amount.bytes = bytes.max(DROP_BYTES.min(held_bytes / DROP_PART));
-        if may_evict && victims.into_iter().any(|id| self.drop_oldest(id, plan)) {
+        if submission.may_evict() && victims.into_iter().any(|id| self.drop_oldest(id, plan)) {
             Ok(())
         } else {
             Err(CommitError::LogFull)
         }
     }
 
-    /// Drops the oldest records of the largest expendable queues of one pool, or of all. Returns
-    /// whether that freed `bytes`.
-    pub(crate) fn evict_expendable(&self, pool: Option<&Pool>, bytes: u64) -> bool {
-        self.drop_expendable(pool, bytes, DROP_BYTES) >= bytes
+    /// Drops the oldest records of the largest expendable queues in a scope. Returns whether that
+    /// freed `bytes`.
+    fn evict_expendable(&self, scope: &EvictionScope, bytes: u64) -> bool {
+        self.drop_expendable(scope, bytes, DROP_BYTES) >= bytes
     }
 
     /// Like [`Self::evict_expendable`], in steps of about `step_bytes`. Returns the freed bytes.
-    pub(crate) fn drop_expendable(&self, pool: Option<&Pool>, bytes: u64, step_bytes: u64) -> u64 {
+    pub(crate) fn drop_expendable(
+        &self,
+        scope: &EvictionScope,
+        bytes: u64,
+        step_bytes: u64,
+    ) -> u64 {
         let step_bytes = step_bytes.clamp(DROP_BYTES_MIN, DROP_BYTES);
         let mut freed = 0;
         while freed < bytes {
             let index = self.shared.index();
-            let Some((id, held_bytes)) = index.largest_expendable(pool) else {
+            let Some((id, bytes_max)) = index.next_evictable(scope) else {
                 break;
             };
-            let bytes_before = index.expendable_bytes(pool);
+            let evictable_bytes = index.evictable_bytes(scope);
+            let bytes_before = index.expendable_bytes(None);
             drop(index);
 
             // Dropping records is pointless if the commit is refused all the same.
-            if freed + bytes_before < bytes {
+            if freed + evictable_bytes < bytes {
                 break;
             }
 
             let mut plan = EvictionPlan::for_wal(bytes);
-            plan.amount.bytes = (held_bytes / DROP_PART).clamp(1, step_bytes);
+            plan.amount.bytes = (bytes_max / DROP_PART).clamp(1, step_bytes);
             if !self.drop_oldest(id, plan) {
                 break;
             }
             self.shared.schedule_progress_write();
-            freed += bytes_before.saturating_sub(self.shared.index().expendable_bytes(pool));
+            freed += bytes_before.saturating_sub(self.shared.index().expendable_bytes(None));
         }
         freed
     }
@@ -280,7 +306,7 @@ impl WalWriter {
     }
 
     /// Drops the oldest records of an orphaned queue. Returns whether that freed `bytes`.
-    pub(crate) fn evict_orphan(&mut self, bytes: u64) -> bool {
+    fn evict_orphan(&mut self, bytes: u64) -> bool {
         let mut freed = 0;
         while freed < bytes.max(1) {
             let index = self.shared.index();
@@ -308,8 +334,8 @@ impl WalWriter {
                 self.eviction_logged = Some(Instant::now());
                 tracing::warn!(
                     queue = &*name,
-                    "the WAL is out of space; dropping the oldest data of a queue whose component \
-                     is not in the configuration (reason=orphaned)"
+                    "the WAL is out of space for a source that cannot wait; dropping the oldest data \
+                     of a queue that has no consumer (reason=orphaned)"
                 );
             }
 

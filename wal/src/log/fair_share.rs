@@ -23,7 +23,8 @@ use crate::index::state::QueueState;
 use crate::log::group::CommitGroup;
 use crate::options::Policy;
 
-/// The fraction of a pool that its only queue leaves free for tenants that have not sent yet.
+/// The fraction of a pool that its only queue leaves free for tenants that have not sent yet. The
+/// only pool leaves as much of the WAL for a destination that replaces it.
 const QUEUE_HEADROOM_MIN: f64 = 1.0 / 16.0;
 
 /// Staged data leaves the WAL only through another commit, so it never takes more than half.
@@ -81,6 +82,11 @@ impl UsageByPool {
 
     pub(crate) fn destinations(&self) -> u64 {
         self.destinations
+    }
+
+    /// The most that one destination can hold of `capacity`.
+    pub(crate) fn largest_share(&self, capacity: u64) -> u64 {
+        allowed_bytes(capacity, 0, headroom(self.destinations))
     }
 
     fn headroom_of(&self, pool: &Pool) -> f64 {
@@ -165,7 +171,7 @@ impl WalIndex {
             return true;
         }
         if queue.expendable_in.is_some() {
-            return self.fits_free_share(pool, bytes, free, group);
+            return self.fits_free_share(queue, pool, bytes, free, group);
         }
 
         let held = self.held_with_sibling(id, queue, group);
@@ -188,19 +194,31 @@ impl WalIndex {
         let queue_headroom =
             weight_headroom(headroom(pool_usage.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
         bytes <= allowed_bytes(pool_free, held, queue_headroom)
+            && bytes <= allowed_bytes(free, pool_usage.held_bytes, QUEUE_HEADROOM_MIN)
     }
 
-    /// Whether a pool's share has space for `bytes` more in its expendable queues.
-    fn fits_free_share(&self, pool: &Pool, bytes: u64, free: u64, group: &mut CommitGroup) -> bool {
+    /// Whether a pool's share has space for `bytes` more in one of its expendable queues.
+    fn fits_free_share(
+        &self,
+        queue: &QueueState,
+        pool: &Pool,
+        bytes: u64,
+        free: u64,
+        group: &mut CommitGroup,
+    ) -> bool {
         let expendable = self.expendable_bytes(Some(pool));
-        // The first records may replace those of a member that has used up the share.
-        if expendable < bytes {
-            return bytes <= free;
-        }
-
         let usage = self.usage(group);
         let headroom = usage.headroom_of(pool).max(QUEUE_HEADROOM_MIN);
-        bytes <= allowed_bytes(free, usage.get(pool).held_bytes + expendable, headroom)
+        let held = usage.get(pool).held_bytes + expendable;
+        let share = allowed_bytes(free.saturating_add(held), 0, headroom);
+
+        // The first records, and the protected ones, replace those of a member that has used up the
+        // share.
+        let is_protected = !queue.is_capped && expendable + bytes <= share / 2;
+        if is_protected || self.replaceable_bytes(queue) < bytes {
+            return bytes <= free;
+        }
+        bytes <= allowed_bytes(free, held, headroom)
     }
 
     /// See [`crate::Wal::has_spare_space`].
@@ -241,10 +259,26 @@ impl WalIndex {
         ids.flat_map(|(_, id)| self.oldest_first(id)).collect()
     }
 
-    /// The bytes that orphaned queues hold.
+    /// The bytes that orphaned queues hold. Records that several of them share count once.
     pub(crate) fn orphaned_bytes(&self) -> u64 {
-        let orphans = self.queues.values().filter(|queue| queue.is_orphaned);
-        orphans.map(|queue| self.held_bytes(queue)).sum()
+        let orphans = self.backlogs().filter(|(_, queue)| queue.is_orphaned);
+        let mut streams: HashMap<u32, u64> = HashMap::new();
+        for (id, cursor) in orphans.flat_map(|(_, queue)| queue.cursors.iter()) {
+            let total = self.streams.get(id).map_or(0, |it| it.head.total.bytes);
+            let held = streams.entry(*id).or_default();
+            *held = total.saturating_sub(cursor.below.bytes).max(*held);
+        }
+        streams.into_values().sum()
+    }
+
+    /// The budget, or up to an eighth more if orphaned queues fill most of it. They never drain, so the other queues
+    /// would otherwise have too little space to keep flowing.
+    pub(crate) fn budget_with_orphans(&self, budget: u64, live: u64) -> u64 {
+        let margin = budget / NEARLY_FULL_DIVISOR;
+        if live.saturating_add(margin) <= budget {
+            return budget;
+        }
+        budget.max(self.orphaned_bytes().min(budget).saturating_add(margin))
     }
 
     /// An orphaned queue whose oldest records no other queue needs, so that dropping them frees space.

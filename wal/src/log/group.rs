@@ -57,6 +57,12 @@ impl CommitSubmission {
             .all(|queue| queue.admission != AdmissionMode::Move)
     }
 
+    /// Whether a refusal loses nothing, because the sender still has the records.
+    pub(crate) fn can_retry(&self) -> bool {
+        self.queues()
+            .all(|queue| queue.admission != AdmissionMode::WithoutRetry)
+    }
+
     /// The error for a commit to a removed queue.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
         let queue = self.queues().find(|queue| queue.id == id);
@@ -123,9 +129,11 @@ impl CommitGroup {
             options.budget_bytes.is_none() && *bytes < disk_bytes.min(free) / 8
         };
         let estimate = live_bytes_max.filter(is_enough);
+        let live_bytes = estimate.unwrap_or_else(|| index.live_bytes());
+        let with_orphans = |budget| index.budget_with_orphans(budget, live_bytes);
         Self {
-            live_bytes: estimate.unwrap_or_else(|| index.live_bytes()),
-            budget_bytes: options.budget_bytes,
+            live_bytes,
+            budget_bytes: options.budget_bytes.map(with_orphans),
             disk_bytes,
             shared_disk,
             ..Self::default()

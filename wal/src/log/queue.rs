@@ -61,6 +61,8 @@ pub struct Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AdmissionMode {
     Normal,
+    /// See [`Queue::without_retry`].
+    WithoutRetry,
     /// See [`Queue::for_transfer`].
     Transfer,
     /// See [`Queue::for_move`].
@@ -98,6 +100,16 @@ impl Queue {
     pub fn for_transfer(mut self) -> Self {
         if self.admission == AdmissionMode::Normal {
             self.admission = AdmissionMode::Transfer;
+        }
+        self
+    }
+
+    /// Returns a handle for records that are lost if they are refused. Only such a commit evicts
+    /// [orphaned](Queue::set_orphaned) queues and [protected](Queue::make_expendable) records.
+    #[must_use]
+    pub fn without_retry(mut self) -> Self {
+        if self.admission == AdmissionMode::Normal {
+            self.admission = AdmissionMode::WithoutRetry;
         }
         self
     }
@@ -141,6 +153,8 @@ impl Queue {
     ///
     /// Its oldest records are dropped, with the reason `budget_log`, when the pool needs the space or
     /// the WAL is nearly full. The expendable queue that holds the most for its weight drops first.
+    /// Up to half of the share, records are protected: only newer ones of the pool's expendable queues
+    /// and commits [without a retry](Queue::without_retry) replace them.
     pub fn make_expendable(&self, pool: Pool) {
         let mut index = self.shared.index();
         if let Some(queue) = index.queues.get_mut(&self.id) {
@@ -151,7 +165,7 @@ impl Queue {
 
     /// Like [`Queue::make_expendable`], and limits the capped queues of `pool` together to about a
     /// hundredth of the WAL's capacity, or one record. The excess is dropped in the background, with
-    /// the reason `budget_cap`.
+    /// the reason `budget_cap`. Their records are never protected.
     pub fn make_capped(&self, pool: Pool) {
         self.make_expendable(pool);
         if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
@@ -176,8 +190,8 @@ impl Queue {
     }
 
     /// Marks the queue as having no consumer, or removes the mark. When space runs out, the oldest
-    /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit is
-    /// refused. Opening the queue removes the mark.
+    /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit
+    /// [without a retry](Queue::without_retry) is refused. Opening the queue removes the mark.
     pub fn set_orphaned(&self, is_orphaned: bool) {
         if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
             queue.is_orphaned = is_orphaned;

@@ -11,8 +11,6 @@
 
 use crate::error::CommitError;
 use crate::index::WalIndex;
-use crate::index::state::QueueState;
-use crate::log::fair_share::is_short_of_space;
 use crate::log::group::{CommitGroup, CommitSubmission};
 use crate::log::queue::{AdmissionMode, Queue};
 use crate::log::writer::WalWriter;
@@ -63,7 +61,7 @@ impl WalWriter {
             }
             drop(index);
 
-            if self.replace_expendable(queue.id, bytes, space, group) {
+            if self.replace_expendable(queue.id, submission, space, group) {
                 replacement.uses_expendable = true;
             } else if submission.may_evict() && self.replace_oldest(queue.id, bytes, group) {
                 replacement.uses_oldest = true;
@@ -89,14 +87,15 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Evicts expendable records until their surplus covers `bytes`, and returns whether it does.
+    /// Evicts expendable records until their surplus covers the commit, and returns whether it does.
     fn replace_expendable(
         &mut self,
         id: u32,
-        bytes: u64,
+        submission: &CommitSubmission,
         space: SharedDiskSpace,
         group: &mut CommitGroup,
     ) -> bool {
+        let bytes = submission.bytes();
         let missing = bytes.saturating_sub(self.eviction_surplus.expendable_bytes);
         if missing == 0 {
             return true;
@@ -104,12 +103,10 @@ impl WalWriter {
 
         let index = self.shared.index();
         let free = group.free_bytes_within(space);
-        let evicts_any_pool = is_short_of_space(bytes, index.expendable_bytes(None), free, group);
-        let pool = index.queue(id).and_then(QueueState::share_pool);
-        let pool = pool.filter(|_| !evicts_any_pool).cloned();
+        let scope = index.eviction_scope(id, bytes, submission.can_retry(), free, group);
         drop(index);
 
-        let freed = self.drop_expendable(pool.as_ref(), missing, missing);
+        let freed = self.drop_expendable(&scope, missing, missing);
         if freed > 0 {
             self.eviction_surplus.expendable_bytes += freed;
             group.measure(&self.shared.index());
@@ -171,7 +168,7 @@ impl WalIndex {
         if let Some(pool) = &queue.expendable_in {
             let expendable = self.expendable_bytes(Some(pool));
             // Fewer bytes than the commit has cannot be replaced by it.
-            return expendable < bytes || expendable + bytes <= allowance;
+            return self.replaceable_bytes(queue) < bytes || expendable + bytes <= allowance;
         }
         if self.held_with_sibling(id, queue, group) + bytes > allowance {
             return false;

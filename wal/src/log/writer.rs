@@ -285,8 +285,8 @@ impl WalWriter {
 
     fn commit(&mut self, submissions: Vec<CommitSubmission>) {
         if let Err(error) = self.ensure_writable() {
-            if error == CommitError::DiskFull && !self.evict_expendable(None, 1) {
-                self.evict_orphan(0);
+            if error == CommitError::DiskFull {
+                self.evict_for_disk(submissions.iter().all(CommitSubmission::can_retry));
             }
             for submission in submissions {
                 let _ = submission.reply.send(Err(error.clone()));

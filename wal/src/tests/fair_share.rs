@@ -174,10 +174,99 @@ async fn drop_oldest_also_applies_when_the_share_is_used_up() {
 }
 
 #[tokio::test]
-async fn orphaned_queue_is_evicted_only_when_space_runs_out() {
+async fn orphaned_queues_stay_for_commits_that_can_be_retried_and_leave_them_space() {
+    for tenants in [1, 40] {
+        let (_folder, log) = open();
+        let orphans = Vec::from_iter((0..tenants).map(|it| tenant(&log, "gone", &it.to_string())));
+        for orphan in &orphans {
+            saturate(&log, orphan).await;
+        }
+        for orphan in &orphans {
+            orphan.set_orphaned(true);
+        }
+        let orphaned = log.pending_bytes();
+        assert!((BUDGET / 10 * 9..BUDGET / 50 * 49).contains(&orphaned));
+
+        let [dead, healthy] = ["loki", "tempo"].map(|name| tenant(&log, name, "a"));
+        assert!(saturate(&log, &dead).await >= 5);
+        for _ in 0..20 {
+            for _ in 0..5 {
+                offer(&log, &healthy, RECORD).await.unwrap();
+            }
+            assert_eq!(drain(&healthy).await.len(), 5);
+        }
+        assert!(log.queues().iter().all(|queue| queue.dropped.is_empty()));
+        assert!(log.pending_bytes() <= orphaned + BUDGET / 8);
+    }
+}
+
+fn dead_letters(log: &Wal, destination: &str) -> Queue {
+    let queue = log.queue("letters", QueueLimits::default()).unwrap();
+    queue.make_expendable(Pool::Destination(destination.into()));
+    queue
+}
+
+#[tokio::test]
+async fn expendable_records_keep_half_of_the_share_unless_a_commit_cannot_be_retried() {
+    for destination in ["tempo", "loki"] {
+        let (_folder, log) = open();
+        let _shares =
+            ["tempo", "loki"].map(|name| log.reserve_share(Pool::Destination(name.into())));
+        let letters = dead_letters(&log, "tempo");
+        for _ in 0..300 {
+            offer(&log, &letters, RECORD).await.unwrap();
+        }
+        assert!(letters.pending_bytes() > BUDGET / 10 * 6);
+
+        let live = tenant(&log, destination, "a");
+        assert!(saturate(&log, &live).await >= 40);
+        let percent = letters.pending_bytes() * 100 / BUDGET;
+        assert!((36..=38).contains(&percent), "{percent} %");
+        assert!(log.room().1.unwrap() <= BUDGET - log.pending_bytes() + 2 * RECORD as u64);
+
+        assert!(saturate(&log, &live.without_retry()).await >= 50);
+        assert!(letters.pending_bytes() < BUDGET / 10 * 3);
+    }
+}
+
+#[tokio::test]
+async fn rejected_backlog_becomes_protected_records_while_clients_refill_the_share() {
+    let (_folder, log) = open();
+    let live = tenant(&log, "tempo", "a");
+    let letters = dead_letters(&log, "tempo");
+    let mut reader = live.reader().unwrap();
+    for _ in 0..100 {
+        saturate(&log, &live).await;
+        let entry = super::next(&mut reader).await;
+        offer(&log, &letters, RECORD).await.unwrap();
+        live.ack(entry.position, crate::Outcome::Delivered);
+    }
+    assert_eq!(letters.pending_records(), 100);
+}
+
+#[tokio::test]
+async fn capped_records_are_evicted_first_and_never_replace_protected_ones() {
+    let (_folder, log) = open();
+    let letters = dead_letters(&log, "tempo");
+    let capped = log.queue("capped", QueueLimits::default()).unwrap();
+    capped.make_capped(Pool::Destination("tempo".into()));
+    for _ in 0..50 {
+        offer(&log, &letters, RECORD).await.unwrap();
+    }
+    offer(&log, &capped, RECORD).await.unwrap();
+    saturate(&log, &tenant(&log, "tempo", "a")).await;
+    assert_eq!(capped.pending_records(), 0);
+    for _ in 0..20 {
+        offer(&log, &capped, RECORD).await.unwrap();
+    }
+    assert_eq!(letters.pending_records(), 50);
+}
+
+#[tokio::test]
+async fn orphaned_queue_is_evicted_when_space_runs_out_for_commits_without_a_retry() {
     let (_folder, log) = open();
     let orphan = tenant(&log, "gone", "a");
-    let live = tenant(&log, "tempo", "a");
+    let live = tenant(&log, "tempo", "a").without_retry();
     saturate(&log, &orphan).await;
     orphan.set_orphaned(true);
     offer(&log, &live, RECORD).await.unwrap();
@@ -200,7 +289,7 @@ async fn orphaned_queue_survives_a_used_up_share_while_space_is_free() {
     }
     orphan.set_orphaned(true);
     let staging = pooled(&log, "sampler", Pool::Staging, QueueLimits::default());
-    assert!(saturate(&log, &staging).await >= 40);
+    assert!(saturate(&log, &staging.without_retry()).await >= 40);
     assert_eq!(orphan.stats().unwrap().records, 10);
 }
 

@@ -465,9 +465,11 @@ impl Intake {
         if !records.is_empty() {
             compress_records(records, self.services.memory().plan().plain_bodies).await;
         }
-        if self.backpressure == Backpressure::Transfer {
-            for (queue, _) in &mut staged.appends {
-                *queue = queue.clone().for_transfer();
+        for (queue, _) in &mut staged.appends {
+            match self.backpressure {
+                Backpressure::Retry => {}
+                Backpressure::Transfer => *queue = queue.clone().for_transfer(),
+                Backpressure::Skip => *queue = queue.clone().without_retry(),
             }
         }
         if self.backpressure != Backpressure::Skip {

@@ -2,7 +2,8 @@
 
 use crate::batch::{dead_letters_of, has_capped_letters};
 
-/// Makes a queue of dead letters yield to live data, and applies the cap if its name has one.
+/// Makes a queue of dead letters yield its unprotected part to live data, and applies the cap
+/// if its name has one.
 pub(crate) fn limit_dead_letters(queue: &wal::Queue) {
     let Some(destination) = dead_letters_of(queue.name()) else {
         return;

@@ -3,6 +3,7 @@
 //! Each destination has a queue for each tenant's letters. These queues are
 //! [expendable](wal::Queue::make_expendable): they use the free part of the destination's share of the
 //! WAL, and when space runs out, the tenant with the most for its weight loses its oldest letters.
+//! Half of the share is protected from data whose sender can retry.
 //!
 //! A queue drops its records in order, so [capped](DeadLetter::is_capped) letters have queues of
 //! their own.
@@ -523,7 +524,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn letters_yield_to_live_data_after_a_restart() {
+    async fn letters_yield_to_data_that_cannot_wait_after_a_restart() {
         for destination in ["x", "y"] {
             let directory = tempfile::tempdir().unwrap();
             let store = open_store(&directory, BUDGET);
@@ -539,7 +540,7 @@ mod tests {
                 .unwrap();
             for origin in 1..=110 {
                 let append = wal::Append {
-                    queues: (&live).into(),
+                    queues: (&live.clone().without_retry()).into(),
                     record: large_letter("", origin).revive(),
                 };
                 store.wal.commit(vec![append]).await.unwrap();
