@@ -8,6 +8,9 @@ use crate::{Feature, Features, Pins, ZoneId};
 /// receiver's.
 pub type RoutingKeys = BTreeMap<String, Vec<String>>;
 
+/// Whether each component without a `clustering` block routes a signal, by component ID and signal.
+pub type DefaultRoutes = BTreeMap<String, BTreeMap<String, bool>>;
+
 /// The members, zones, pins, features and routing keys of a [`Ring`](crate::Ring). It is much
 /// smaller than the ring, and cheaper to build.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +21,7 @@ pub struct RingLayout {
     pub(crate) pins: Pins,
     features: Features,
     routing_keys: RoutingKeys,
+    default_routes: DefaultRoutes,
 }
 
 impl RingLayout {
@@ -31,6 +35,7 @@ impl RingLayout {
             pins,
             features: Features::new(),
             routing_keys: RoutingKeys::new(),
+            default_routes: DefaultRoutes::new(),
         }
     }
 
@@ -68,11 +73,31 @@ impl RingLayout {
         self.routing_keys.get(component).map(Vec::as_slice)
     }
 
-    /// Whether an item can have another key in the other layout, because a feature, a routing key or
-    /// the set of spread keys differs.
+    /// Sets the default routes, if every member announces [`Feature::DefaultRouting`].
+    #[must_use]
+    pub fn with_default_routes(mut self, routes: DefaultRoutes) -> Self {
+        if self.supports(Feature::DefaultRouting) {
+            self.default_routes = routes;
+        }
+        self
+    }
+
+    /// The decisions on default routing.
+    pub fn default_routes(&self) -> &DefaultRoutes {
+        &self.default_routes
+    }
+
+    /// Whether a component routes a signal by default, or `None` if there is no decision.
+    pub fn default_route(&self, component: &str, signal: &str) -> Option<bool> {
+        self.default_routes.get(component)?.get(signal).copied()
+    }
+
+    /// Whether an item can have another key in the other layout, because a feature, a routing key, a
+    /// default route or the set of spread keys differs.
     pub fn has_other_keys(&self, other: &Self) -> bool {
         self.features != other.features
             || self.routing_keys != other.routing_keys
+            || self.default_routes != other.default_routes
             || self.pins.spread_keys().ne(other.pins.spread_keys())
     }
 

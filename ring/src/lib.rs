@@ -44,7 +44,7 @@ pub use crypto::{
 };
 pub use feature::{Feature, Features};
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
-pub use layout::{RingLayout, RoutingKeys};
+pub use layout::{DefaultRoutes, RingLayout, RoutingKeys};
 pub use liveness::SILENCE_MAX;
 pub use member::{KeyChecksum, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};

@@ -12,6 +12,7 @@ mod balance;
 mod batcher;
 mod call_compression;
 mod clock_order;
+mod default_routing;
 mod environment;
 mod epoch;
 mod events;
@@ -38,6 +39,8 @@ mod zones;
 pub use admission::MinimumSize;
 pub(crate) use clock_order::ClockPosition;
 pub use clock_order::HandoverTimes;
+pub use default_routing::{DefaultRoute, RouteStatus};
+pub(crate) use default_routing::{LocalValue, RouteNeed, RoutePlan};
 #[doc(hidden)]
 pub use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{

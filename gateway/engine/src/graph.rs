@@ -11,6 +11,7 @@
 mod builder;
 mod component;
 mod connections;
+mod default_routing;
 mod deferred;
 mod definition;
 mod downstream;

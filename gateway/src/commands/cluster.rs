@@ -142,6 +142,15 @@ fn format_members(cluster_status: &Value) -> (String, bool) {
         let _ = writeln!(text, "{}", escape_control(summary));
     }
 
+    for route in cluster_status["routing"].as_array().into_iter().flatten() {
+        let (component, signal) = (string(&route["component"]), string(&route["signal"]));
+        let line = match route["reason"].as_str() {
+            None => format!("{component} routes {signal}"),
+            Some(reason) => format!("{component} does not route {signal}: {reason}"),
+        };
+        let _ = writeln!(text, "{}", escape_control(&line));
+    }
+
     for (list, prefix) in [("problems", ""), ("warnings", "warning: ")] {
         for problem in cluster_status[list].as_array().into_iter().flatten() {
             let _ = writeln!(

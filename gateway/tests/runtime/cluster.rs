@@ -1,6 +1,7 @@
 //! Tests clusters of Corten processes on loopback.
 
 mod aggregation;
+mod default_routing;
 mod handoff;
 mod log_order;
 mod logs;

@@ -142,7 +142,11 @@ impl PushIngest {
         batch: Batch,
     ) -> Result<AcceptedBatch, Refusal> {
         let store = |batch| async move {
-            match &self.router {
+            match self
+                .router
+                .as_ref()
+                .filter(|router| router.handles(self.signal))
+            {
                 Some(router) => router.submit(batch).await,
                 None => self.intake.submit(&self.outputs, batch).await,
             }

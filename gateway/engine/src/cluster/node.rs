@@ -1,6 +1,7 @@
 //! Joins the cluster, follows its membership, and publishes key ownership to components.
 
 mod quorum;
+mod routes;
 mod startup;
 #[cfg(test)]
 mod tests;
@@ -603,6 +604,7 @@ impl ClusterNode {
             shared.clock_skews(),
             &shared.roster.lock(),
         );
+        status.routing = shared.route_statuses();
         status.zones = ZoneStatus::from_view(&shared.view(), &shared.localities.lock());
         Some(status)
     }
@@ -745,8 +747,10 @@ async fn build_ring(view: &Arc<View>) -> Ring {
 }
 
 fn ring_layout(view: &View) -> RingLayout {
+    let reports = RoutingReports::read(view);
     view.layout(&evicted_members(view))
-        .with_routing_keys(RoutingReports::read(view).agreed())
+        .with_routing_keys(reports.agreed())
+        .with_default_routes(reports.routes().decide())
 }
 
 fn snapshot_owners(view: &View, ring: Ring, admission: ClusterAdmission) -> OwnershipSnapshot {

@@ -58,6 +58,13 @@ impl OwnershipSnapshot {
                 .iter()
                 .fold(hash, |hash, name| xxh64(name.as_bytes(), hash))
         });
+        let routes = ring.layout().default_routes().iter();
+        let fingerprint = routes.fold(fingerprint, |hash, (component, signals)| {
+            let hash = xxh64(component.as_bytes(), hash);
+            signals.iter().fold(hash, |hash, (signal, is_routed)| {
+                xxh64(signal.as_bytes(), hash ^ u64::from(*is_routed))
+            })
+        });
         let membership = Some(Membership {
             me,
             ring,

@@ -6,6 +6,8 @@
 //! - The oldest member that has agreed to a receiver's key decides, and the others follow.
 //!   It keeps the key until all members that have the receiver want the same new one.
 //! - A key by target must also have been measured, so that heavy targets start spread.
+//!
+//! The same report carries the members' input to [default routing](super::default_routing).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +18,8 @@ use std::{
 use ring::{Cluster, RoutingKeys, View};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
+
+use super::default_routing::{MemberRoutes, RoutePlan, RouteReports, report_routes};
 
 /// A reload stops a receiver just before it starts its successor, and must not look like a removal.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
@@ -38,6 +42,7 @@ struct RoutingReport {
     agreed: RoutingKeys,
     /// The wanted keys whose heavy targets this member has spread.
     measured: RoutingKeys,
+    routes: RouteReports,
 }
 
 /// The reports of all members.
@@ -67,6 +72,15 @@ impl RoutingReports {
         let reports = self.reports.iter().rev();
         let keys = reports.flat_map(|(_, report)| report.agreed.clone());
         keys.collect()
+    }
+
+    pub(super) fn routes(&self) -> MemberRoutes<'_> {
+        let reports = self.reports.iter();
+        MemberRoutes(
+            reports
+                .map(|(name, it)| (name.as_str(), &it.routes))
+                .collect(),
+        )
     }
 
     /// The keys that all members want, and that differ from the agreed ones.
@@ -129,7 +143,12 @@ impl RoutingReports {
 
 /// This node's input to the agreement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RoutingAnnouncer(watch::Sender<LocalRouting>);
+pub(super) struct RoutingAnnouncer {
+    local: watch::Sender<LocalRouting>,
+    /// By the prefix of their graph. They are published without a delay, so that peers have them
+    /// before this node becomes active.
+    plans: watch::Sender<BTreeMap<Arc<str>, Vec<RoutePlan>>>,
+}
 
 #[derive(Debug, Default)]
 struct LocalRouting {
@@ -148,7 +167,7 @@ pub(crate) struct KeyAnnouncement {
 
 impl Drop for KeyAnnouncement {
     fn drop(&mut self) {
-        self.announcer.0.send_modify(|local| {
+        self.announcer.local.send_modify(|local| {
             let is_other = |entry: &Arc<_>| !Arc::ptr_eq(entry, &self.entry);
             local.wanted.retain(is_other);
         });
@@ -158,16 +177,32 @@ impl Drop for KeyAnnouncement {
 impl RoutingAnnouncer {
     pub(super) fn announce(&self, component: &str, key: WantedKey) -> KeyAnnouncement {
         let entry = Arc::new((component.to_owned(), key));
-        self.0.send_modify(|local| local.wanted.push(entry.clone()));
+        self.local
+            .send_modify(|local| local.wanted.push(entry.clone()));
         KeyAnnouncement {
             announcer: self.clone(),
             entry,
         }
     }
 
+    pub(super) fn set_plans(&self, graph: &Arc<str>, plans: Vec<RoutePlan>) {
+        self.plans.send_if_modified(|graphs| {
+            let current = graphs.entry(graph.clone()).or_default();
+            std::mem::replace(current, plans) != *current
+        });
+    }
+
+    pub(super) fn plans(&self) -> Vec<RoutePlan> {
+        self.plans.borrow().values().flatten().cloned().collect()
+    }
+
+    pub(super) fn has_plan(&self, matches: impl FnMut(&RoutePlan) -> bool) -> bool {
+        self.plans.borrow().values().flatten().any(matches)
+    }
+
     /// Reports that the heavy targets of these keys are spread.
     pub(super) fn set_measured(&self, keys: RoutingKeys) {
-        self.0.send_if_modified(|local| {
+        self.local.send_if_modified(|local| {
             std::mem::replace(&mut local.measured, keys) != local.measured
         });
     }
@@ -176,13 +211,15 @@ impl RoutingAnnouncer {
     /// measurement to wait for.
     pub(super) async fn run(self, cluster: Arc<Cluster>, is_balancing: bool) {
         let mut views = cluster.views();
-        let mut locals = self.0.subscribe();
+        let mut locals = self.local.subscribe();
+        let mut plans = self.plans.subscribe();
         let mut published = RoutingReport::default();
         let mut wanted = BTreeMap::new();
         locals.mark_changed();
         loop {
             tokio::select! {
                 biased;
+                Ok(()) = plans.changed() => {}
                 Ok(()) = locals.changed() => {
                     sleep(ANNOUNCE_DELAY).await;
                     let local = locals.borrow_and_update();
@@ -203,6 +240,7 @@ impl RoutingAnnouncer {
                 } else {
                     reports.pending()
                 },
+                routes: report_routes(plans.borrow().values().flatten()),
             };
             if report != published {
                 log_changes(&published.agreed, &report.agreed);

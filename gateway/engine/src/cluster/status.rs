@@ -6,8 +6,8 @@ use ring::{Health, Member, RoutingKeys, State, View};
 use serde::Serialize;
 
 use super::{
-    Quorum, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
-    routing::RoutingReports, withdrawal::MemberCondition,
+    Quorum, RouteStatus, ZoneStatus, admission::ClusterAdmission, events::MembershipEvents,
+    roster::Roster, routing::RoutingReports, withdrawal::MemberCondition,
 };
 use crate::telemetry::build_info::split_version;
 
@@ -83,6 +83,8 @@ pub struct ClusterStatus {
     pub routing_keys: RoutingKeys,
     /// The keys that all members want, and that apply once their load has been measured.
     pub pending_routing_keys: RoutingKeys,
+    /// Which signals this node's components route, and why they do not route the others.
+    pub routing: Vec<RouteStatus>,
     /// The members that own no keys because they cannot serve them, each with the reason.
     pub withdrawn: BTreeMap<String, String>,
     /// A sentence for each withdrawal, each fault of a member that keeps its keys, and each skew.
@@ -173,6 +175,7 @@ impl ClusterStatus {
             member_problems,
             clock_skew_seconds,
             pinned: view.pins().len(),
+            routing: Vec::new(),
             zones: None,
             peers: view
                 .members()

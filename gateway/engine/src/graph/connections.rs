@@ -9,7 +9,7 @@ use std::{collections::HashMap, sync::Arc};
 use protos::Signal;
 use syntax::{
     Diagnostics, Evaluator, Object, Value,
-    ast::{Attribute, Body},
+    ast::{Attribute, Body, Expr},
     stdlib::Library,
 };
 
@@ -72,9 +72,19 @@ impl<'a> Connections<'a> {
 
     /// Evaluates an attribute in a node's block.
     pub(super) fn evaluate(&self, node: &PlannedNode, attribute: &Attribute) -> Value {
+        self.evaluate_expression(node, &attribute.value)
+    }
+
+    /// Evaluates the attribute `name` of a body in a node's block, if it is set.
+    pub(super) fn argument(&self, node: &PlannedNode, body: &Body, name: &str) -> Option<Value> {
+        let attribute = body.attributes().find(|it| it.name.text == name)?;
+        Some(self.evaluate(node, attribute))
+    }
+
+    pub(super) fn evaluate_expression(&self, node: &PlannedNode, expression: &Expr) -> Value {
         let scope = self.scope(&node.variables, &node.references);
         Evaluator::new(&node.source, &scope, self.library)
-            .evaluate(&attribute.value)
+            .evaluate(expression)
             .unwrap_or(Value::Unknown)
     }
 

@@ -7,6 +7,7 @@ mod follow;
 mod listeners;
 mod load;
 mod readers;
+mod routes;
 mod values;
 mod variables;
 mod view;
@@ -299,6 +300,7 @@ impl Engine {
 
         self.leaving.close();
         self.leaving.wait().await;
+        self.announce_routes(&Nodes::new());
     }
 
     fn limit_drain_timeout(&self, drain_max: Duration) -> Duration {

@@ -19,8 +19,9 @@ use crate::{
         RefusalCause, Signal, offload,
     },
     cluster::{
-        ClusterNode, HandlerGuard, KeyAnnouncement, KeyTenure, OwnershipLease, OwnershipSnapshot,
-        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, RingKey, WantedKey,
+        ClusterNode, DefaultRoute, HandlerGuard, KeyAnnouncement, KeyTenure, OwnershipLease,
+        OwnershipSnapshot, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, RingKey,
+        WantedKey,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::{SeriesIdentity, TenantGuard},
@@ -29,8 +30,8 @@ use crate::{
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
 
-/// How long the first requests of a new receiver wait for the members to agree on its routing key.
-const ROUTING_KEY_WAIT: Duration = Duration::from_secs(4);
+/// How long the first requests of a new receiver wait for the members to agree on its routing.
+const AGREEMENT_WAIT: Duration = Duration::from_secs(4);
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
@@ -90,11 +91,15 @@ pub struct ShardRouter {
     intake: Intake,
     /// Receives the data that stays on this node.
     consumer: TenantGuard,
+    /// Replaces it for data that is not routed by default.
+    unrouted_consumer: TenantGuard,
     /// Replaces it for metrics while this node is cut off.
     minority_guard: Arc<MinorityGuard>,
     signals: Arc<[Signal]>,
     /// `None` unless metrics are routed.
     wanted_key: Option<Arc<WantedKey>>,
+    /// Whether the component has no `clustering` block, so that the members decide what it routes.
+    is_default: bool,
     counters: RoutingCounters,
 }
 
@@ -126,13 +131,12 @@ impl ShardRouter {
         let wanted_key = wanted_key.filter(|_| signals.contains(&Signal::Metrics));
 
         let (keys, owners, component) = (format.clone(), cluster.owners(), ctx.id().clone());
-        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded(
-            move |tenant, series| {
-                let owners = owners.borrow();
-                let context = SplitContext::of_receiver(owners.ring()?, tenant, &component);
-                keys.series_key(series, context)
-            },
-        );
+        let unrouted_consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer);
+        let consumer = unrouted_consumer.clone().sharded(move |tenant, series| {
+            let owners = owners.borrow();
+            let context = SplitContext::of_receiver(owners.ring()?, tenant, &component);
+            keys.series_key(series, context)
+        });
         Some(Self {
             cluster: cluster.clone(),
             format,
@@ -143,10 +147,43 @@ impl ShardRouter {
                 consumer: consumer.clone(),
             }),
             consumer,
+            unrouted_consumer,
             signals,
             wanted_key: wanted_key.map(Arc::new),
+            is_default: false,
             counters: RoutingCounters::new(ctx),
         })
+    }
+
+    /// If `is_default`, the router splits only the signals whose [`DefaultRoute`] is on.
+    #[must_use]
+    pub fn by_default(self, is_default: bool) -> Self {
+        Self { is_default, ..self }
+    }
+
+    /// Whether requests with this signal must pass [`ShardRouter::submit`]. Metrics do while a member
+    /// lacks default routing, because they must follow the handover that starts or ends it.
+    pub fn handles(&self, signal: Signal) -> bool {
+        let owners = self.cluster.owners().borrow().clone();
+        match self.route_state(&owners, signal) {
+            DefaultRoute::On | DefaultRoute::Undecided => true,
+            DefaultRoute::Unsupported => signal == Signal::Metrics,
+            DefaultRoute::Off => false,
+        }
+    }
+
+    fn route_state(&self, owners: &OwnershipSnapshot, signal: Signal) -> DefaultRoute {
+        if self.is_default {
+            self.cluster.default_route(owners, &self.component, signal)
+        } else {
+            DefaultRoute::On
+        }
+    }
+
+    /// Whether the signal is routed, or will be once this node is no longer alone.
+    fn is_routing(&self, owners: &OwnershipSnapshot, signal: Signal) -> bool {
+        let state = self.route_state(owners, signal);
+        matches!(state, DefaultRoute::On | DefaultRoute::Undecided)
     }
 
     /// Accepts shards from peers until the returned guard is dropped.
@@ -176,6 +213,9 @@ impl ShardRouter {
 
     async fn route(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let (owners, lease) = self.owners_for(&batch).await?;
+        if !self.is_routing(&owners, batch.signal()) {
+            return self.store_unrouted(batch).await;
+        }
         let is_routed = self.format.is_routed(batch.signal());
         let Some((me, ring)) = owners.shared().filter(|_| is_routed) else {
             return self.store(batch).await;
@@ -207,38 +247,53 @@ impl ShardRouter {
         &self,
         batch: &Batch,
     ) -> Result<(Arc<OwnershipSnapshot>, OwnershipLease), Refusal> {
-        if batch.signal() != Signal::Metrics {
-            let owners = self.cluster.owners().borrow().clone();
-            return Ok((owners, OwnershipLease::default()));
-        }
-
         loop {
-            let (owners, lease) = self.cluster.agreed_owners().await;
-            if !self.awaits_routing_key(&owners) {
+            let (owners, lease) = if batch.signal() == Signal::Metrics {
+                self.cluster.agreed_owners().await
+            } else {
+                let owners = self.cluster.owners().borrow().clone();
+                (owners, OwnershipLease::default())
+            };
+            if !self.awaits_agreement(&owners, batch.signal()) {
                 return Ok((owners, lease));
             }
             drop(lease);
-            Box::pin(self.wait_for_routing_key(batch)).await?;
+            Box::pin(self.wait_for_agreement(batch)).await?;
         }
     }
 
-    fn awaits_routing_key(&self, owners: &OwnershipSnapshot) -> bool {
-        let shared = owners.shared();
-        shared.is_some_and(|(_, ring)| self.lacks_routing_key(ring))
+    fn awaits_agreement(&self, owners: &OwnershipSnapshot, signal: Signal) -> bool {
+        let Some((_, ring)) = owners.shared() else {
+            return false;
+        };
+        match self.route_state(owners, signal) {
+            DefaultRoute::On => signal == Signal::Metrics && self.lacks_routing_key(ring),
+            DefaultRoute::Undecided => true,
+            DefaultRoute::Off | DefaultRoute::Unsupported => false,
+        }
+    }
+
+    /// Whether this receiver's series had owners in an earlier ring.
+    fn routed_metrics_in(&self, ring: &Ring) -> bool {
+        let route = || {
+            ring.layout()
+                .default_route(&self.component, Signal::Metrics.as_str())
+        };
+        !self.lacks_routing_key(ring) && (!self.is_default || route() == Some(true))
     }
 
     fn lacks_routing_key(&self, ring: &Ring) -> bool {
         self.wanted_key.is_some() && ring.layout().routing_key(&self.component).is_none()
     }
 
-    async fn wait_for_routing_key(&self, batch: &Batch) -> Result<(), Refusal> {
+    async fn wait_for_agreement(&self, batch: &Batch) -> Result<(), Refusal> {
         let mut owners = self.cluster.owners();
-        let agreed = owners.wait_for(|owners| !self.awaits_routing_key(owners));
-        if let Ok(Ok(_)) = timeout(ROUTING_KEY_WAIT, agreed).await {
+        let agreed = owners.wait_for(|owners| !self.awaits_agreement(owners, batch.signal()));
+        if let Ok(Ok(_)) = timeout(AGREEMENT_WAIT, agreed).await {
             return Ok(());
         }
 
-        let message = "the cluster has not yet agreed on this receiver's routing key";
+        let message = "the cluster has not yet agreed on this receiver's routing";
         let refusal = Refusal::unavailable("owner", message);
         let tenant = &batch.context.tenant;
         self.intake
@@ -301,6 +356,17 @@ impl ShardRouter {
         result
     }
 
+    /// Stores data that has no owner. Metrics wait for the backlogs of their previous owners, if they
+    /// had any.
+    async fn store_unrouted(&self, mut batch: Batch) -> Result<AcceptedBatch, Refusal> {
+        if batch.signal() == Signal::Metrics {
+            let tenure = self.cluster.tenure();
+            let all_moved = tenure.moves().iter().find(|it| it.previous.is_none());
+            batch.context.owned_since = all_moved.map_or(0, |key_move| key_move.epoch);
+        }
+        self.intake.submit(&self.unrouted_consumer, batch).await
+    }
+
     fn is_cut_off(&self, batch: &Batch) -> bool {
         batch.signal() == Signal::Metrics && self.cluster.is_cut_off()
     }
@@ -318,7 +384,7 @@ impl ShardRouter {
             for payload in std::mem::take(&mut unmoved) {
                 // A receiver that was renamed or added again may have had any key before.
                 let previous = key_move.previous.as_ref();
-                let Some((ring, me)) = previous.filter(|(ring, _)| !self.lacks_routing_key(ring))
+                let Some((ring, me)) = previous.filter(|(ring, _)| self.routed_metrics_in(ring))
                 else {
                     parts.push((key_move.epoch, payload));
                     continue;
@@ -379,6 +445,9 @@ impl ShardRouter {
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
         let (current, _lease) = self.owners_for(&shard).await?;
+        if !self.is_routing(&current, shard.signal()) {
+            return self.store_unrouted(shard).await;
+        }
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;
         };

@@ -249,6 +249,22 @@ impl RoutedCluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn receivers_without_a_clustering_block_keep_samples_in_order() {
+    let mut configuration = configuration(BY_TARGET, "resource");
+    while let Some(start) = configuration.find("\tclustering {") {
+        let length = configuration[start..].find('}').unwrap();
+        configuration.replace_range(start..=start + length, "");
+    }
+    let mut cluster = RoutedCluster::start(3, &configuration, &[]).await;
+
+    cluster.send_rounds().await;
+    cluster.restart(1).await;
+    cluster.send_rounds().await;
+
+    cluster.deliver(2 * SERIES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reload_of_routing_keys_during_an_outage_keeps_samples_in_order() {
     let initial = configuration(BY_SERIES, "resource");
     let mut cluster = RoutedCluster::start(2, &initial, &[SHORT_BALANCE_INTERVAL]).await;

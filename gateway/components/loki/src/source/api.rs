@@ -74,6 +74,7 @@ pub struct Arguments {
     /// Routes each stream to the cluster node that owns it, so that its entries reach Loki in order
     /// even if a load balancer spreads requests over the nodes. While an owner is unavailable,
     /// requests with its streams fail with a retryable status. Corten extension.
+    /// In a cluster, an omitted block means enabled where the later components need it and allow it.
     #[block]
     clustering: Option<ClusteringBlock>,
     /// Configures the HTTP server.
@@ -136,7 +137,7 @@ impl graph::Component for Component {
         let tenant_header = tenant.map_or(Ok(TENANT_HEADER), TenantBlock::name)?;
 
         let clustering = self.arguments.clustering.as_ref();
-        let router = clustering.filter(|block| block.enabled).and_then(|_| {
+        let router = clustering.is_none_or(|block| block.enabled).then(|| {
             let outputs = Arc::new(fanout(&self.arguments.forward_to).for_component(&self.ctx));
             let intake = Intake::new(&self.ctx);
             ShardRouter::new(
@@ -147,6 +148,9 @@ impl graph::Component for Component {
                 [engine::batch::Signal::Logs],
             )
         });
+        let router = router
+            .flatten()
+            .map(|router| router.by_default(clustering.is_none()));
         let _registration = router.as_ref().map(ShardRouter::register);
 
         let service = PushService {

@@ -24,7 +24,7 @@ pub(crate) struct KeyedOutput {
 
 impl Consumer for KeyedOutput {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        match batch.signal().otlp() {
+        match batch.signal().otlp().filter(|_| batch.context.is_sharded) {
             Some(Signal::Metrics) if self.cluster.needs_batch_keys() => {
                 return Box::pin(self.split_by_key(batch));
             }
@@ -43,7 +43,7 @@ impl KeyedOutput {
         let body = batch.payload.otlp_body()?;
         let owners = self.cluster.owners().borrow().clone();
         let keys = self.keys.with_agreed(owners.routing_key(&self.component));
-        let key_of = |resource| keys.metrics.ring_key(resource).position();
+        let key_of = |resource| keys.ring_key(Signal::Metrics, resource).position();
         let parts = protos::split(Signal::Metrics, &body, SplitGranularity::Resource, key_of);
         let routing = |hash| BatchRouting::Key(RingKey::from_hash(hash));
 

@@ -5,6 +5,7 @@ pub(crate) mod awscloudwatch;
 pub(crate) mod awsecscontainermetrics;
 pub(crate) mod awss3;
 pub mod beats;
+mod clustering;
 pub mod datadog;
 pub(crate) mod docker_stats;
 mod entry_settings;

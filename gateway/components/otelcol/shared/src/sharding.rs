@@ -17,6 +17,9 @@ use xxhash_rust::xxh3::xxh3_64;
 const SERVICE: &str = "service";
 const RESOURCE: &str = "resource";
 
+const SERVICE_ATTRIBUTES: [&str; 2] = ["service.namespace", "service.name"];
+const TARGET_ATTRIBUTES: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
+
 /// The sharding key of each signal.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardingKeys {
@@ -26,6 +29,8 @@ pub struct ShardingKeys {
     pub metrics: ShardingKey,
     /// The key for spans.
     pub traces: ShardingKey,
+    /// Whether only the attributes for Prometheus's `job` and `instance` identify a resource.
+    pub is_by_target: bool,
 }
 
 /// Data with the same key is routed to the same node.
@@ -51,6 +56,7 @@ impl ShardingKeys {
         logs: ShardingKey::Resource,
         metrics: ShardingKey::Resource,
         traces: ShardingKey::TraceId,
+        is_by_target: false,
     };
 
     /// These keys with the one for metrics that the members have agreed on, if any.
@@ -62,6 +68,14 @@ impl ShardingKeys {
             None => self.metrics,
         };
         Self { metrics, ..self }
+    }
+
+    /// The ring key of an encoded resource or span.
+    pub fn ring_key(self, signal: Signal, piece: &[u8]) -> RingKey {
+        match self.for_signal(signal) {
+            ShardingKey::Resource if self.is_by_target => attributes_key(piece, &TARGET_ATTRIBUTES),
+            key => key.ring_key(piece),
+        }
     }
 
     fn for_signal(self, signal: Signal) -> ShardingKey {
@@ -85,7 +99,7 @@ impl ShardingKey {
     pub fn ring_key(self, piece: &[u8]) -> RingKey {
         match self {
             Self::Resource | Self::Unrouted => RingKey::from_hash(resource(piece)),
-            Self::Service => service_key(piece),
+            Self::Service => attributes_key(piece, &SERVICE_ATTRIBUTES),
             Self::TraceId => RingKey::from_identity(Span::new(piece).trace_id()),
         }
     }
@@ -102,15 +116,13 @@ pub fn resource(piece: &[u8]) -> u64 {
     xxh3_64(&sum.to_be_bytes())
 }
 
-fn service_key(piece: &[u8]) -> RingKey {
+fn attributes_key(piece: &[u8], names: &[&str]) -> RingKey {
     let resource = Resource::new(piece);
-    let text = |key| {
-        let value = resource.attribute(key);
+    let texts = names.iter().map(|name| {
+        let value = resource.attribute(name);
         value.and_then(|value| value.as_str()).unwrap_or_default()
-    };
-    let namespace = text("service.namespace");
-    let name = text("service.name");
-    RingKey::from_identity(format!("{namespace}\0{name}").as_bytes())
+    });
+    RingKey::from_identity(texts.collect::<Vec<_>>().join("\0").as_bytes())
 }
 
 impl ShardFormat for ShardingKeys {
@@ -150,10 +162,11 @@ impl ShardFormat for ShardingKeys {
             return Ok(vec![(owner, payload.clone())]);
         };
 
-        let key = self.with_agreed(context.routing_key).for_signal(signal);
+        let keys = self.with_agreed(context.routing_key);
+        let key = keys.for_signal(signal);
         let mut costs = Vec::new();
         let hash_of = |piece: &[u8]| {
-            let ring_key = key.ring_key(piece);
+            let ring_key = keys.ring_key(signal, piece);
             // No single trace is heavy enough to pin.
             if key != ShardingKey::TraceId {
                 costs.push((ring_key, piece.len() as u64));
@@ -175,12 +188,12 @@ impl ShardFormat for ShardingKeys {
     }
 
     fn series_key(&self, series: SeriesIdentity<'_>, context: SplitContext<'_>) -> Option<RingKey> {
-        let key = self.with_agreed(context.routing_key).metrics;
-        match (series, key) {
+        let keys = self.with_agreed(context.routing_key);
+        match (series, keys.metrics) {
             (
                 SeriesIdentity::OtlpResource(resource),
                 ShardingKey::Resource | ShardingKey::Service,
-            ) => Some(key.ring_key(resource)),
+            ) => Some(keys.ring_key(Signal::Metrics, resource)),
             _ => None,
         }
     }
@@ -273,6 +286,23 @@ mod tests {
             ShardingKey::Service.ring_key(&pod("a")),
             ShardingKey::Service.ring_key(&one)
         );
+    }
+
+    #[test]
+    fn target_key_ignores_the_attributes_from_target_info() {
+        let keys = ShardingKeys {
+            is_by_target: true,
+            ..ShardingKeys::BY_TRACE
+        };
+        let key = |attributes: &[(&str, &str)]| {
+            keys.ring_key(
+                Signal::Metrics,
+                &resource_spans(attributes, &[]).encode_to_vec(),
+            )
+        };
+        let target = ("service.instance.id", "a:80");
+        assert_eq!(key(&[target]), key(&[target, ("os.type", "linux")]));
+        assert_ne!(key(&[target]), key(&[("service.instance.id", "b:80")]));
     }
 
     #[test]

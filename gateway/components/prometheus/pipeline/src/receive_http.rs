@@ -74,6 +74,7 @@ pub struct Arguments {
     /// Routes each series to the cluster node that owns it, so that its samples reach the backend in
     /// order even if a load balancer spreads requests over the nodes. While an owner is unavailable,
     /// requests with its series fail with status 503 and must be retried. Corten extension.
+    /// In a cluster, an omitted block means enabled where the later components need it and allow it.
     #[block]
     clustering: Option<ClusteringBlock>,
     /// Configures the HTTP server.
@@ -154,7 +155,9 @@ impl graph::Component for Component {
         let http = &self.arguments.http;
         let tenant = self.arguments.tenant.as_ref();
         let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
-        let clustering = self.arguments.clustering.as_ref();
+        let is_default = self.arguments.clustering.is_none();
+        let clustering = self.arguments.clustering.clone();
+        let clustering = Some(clustering.unwrap_or(ClusteringBlock::OMITTED));
         let router = clustering.filter(|block| block.enabled).and_then(|block| {
             let is_balancing = self.ctx.services().cluster().workload().is_counting();
             let shards = SeriesShards {
@@ -162,7 +165,8 @@ impl graph::Component for Component {
             };
             let intake = Intake::new(&self.ctx);
             let outputs = Arc::new(outputs.clone());
-            ShardRouter::new(shards, &self.ctx, intake, outputs, [Signal::Metrics])
+            let router = ShardRouter::new(shards, &self.ctx, intake, outputs, [Signal::Metrics])?;
+            Some(router.by_default(is_default))
         });
         let _registration = router.as_ref().map(ShardRouter::register);
         let push_ingest = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;

@@ -76,6 +76,7 @@ impl Engine {
     fn reevaluate(&self, nodes: &mut Nodes, changed: &Arc<str>) {
         let _evaluating = self.metrics.evaluating();
         let mut dirty = HashSet::from([changed.clone()]);
+        let mut may_change_routes = false;
         for index in 0..nodes.len() {
             let planned = &nodes[index].planned;
             if !planned.needs().any(|id| dirty.contains(id)) {
@@ -83,6 +84,8 @@ impl Engine {
             }
             let has_pending_arguments = planned.needs_pending_node(nodes);
             let was_pending = nodes[index].is_pending();
+            may_change_routes |=
+                nodes[index].takes_data() || !nodes[index].listen_addresses().is_empty();
             match self.evaluate(nodes, index) {
                 Ok(has_new_exports) => {
                     let node = &mut nodes[index];
@@ -98,6 +101,9 @@ impl Engine {
                     node.health.evaluated(Health::unhealthy(reason));
                 }
             }
+        }
+        if may_change_routes {
+            self.announce_routes(nodes);
         }
     }
 

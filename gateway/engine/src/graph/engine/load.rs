@@ -285,6 +285,7 @@ impl Engine {
         state
             .leaving
             .dismiss(old, services, tasks, self.stop_deadline);
+        self.announce_routes(&state.nodes);
         self.metrics.running(component_health(&state.nodes));
         self.metrics
             .retain_components(|id| services.configured().contains(id));

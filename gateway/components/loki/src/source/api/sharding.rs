@@ -62,7 +62,8 @@ pub(super) async fn submit_batch(
     batch: Batch,
     has_dropped: bool,
 ) -> Result<AcceptedBatch, Refusal> {
-    let Some(router) = router.filter(|_| batch.items() > 0) else {
+    let Some(router) = router.filter(|router| batch.items() > 0 && router.handles(Signal::Logs))
+    else {
         return intake.submit(consumer, batch).await;
     };
     let context = batch.context.clone();

@@ -1,8 +1,8 @@
 //! Generates request count and latency metrics between services from pairs of client and server
 //! spans.
 //!
-//! Both spans of a request must reach the same node. In a cluster, enable `clustering` in the
-//! receiver; each node's series then have its name in the `collector.instance.id` label. If one
+//! Both spans of a request must reach the same node. In a cluster, the OTLP receiver routes them
+//! by default, and each node's series have its name in the `collector.instance.id` label. If one
 //! side sends no spans, it is named after an attribute of the other side, and its duration is 0.
 //!
 //! ```alloy

@@ -131,6 +131,7 @@ pub struct Arguments {
     #[block(name = "policy", min = 1)]
     policies: Vec<arguments::PolicyBlock>,
     /// Routes spans to the cluster node that owns their trace. This block is specific to Corten.
+    /// In a cluster, an omitted block means enabled where the later components need it and allow it.
     #[block]
     clustering: Option<ClusteringBlock>,
     /// Where to send the spans of sampled traces.
@@ -305,13 +306,14 @@ impl Component {
         let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
-        let is_clustered = clustering.is_some_and(|clustering| clustering.enabled)
+        let is_clustered = clustering.is_none_or(|clustering| clustering.enabled)
             && ctx.services().cluster().is_clustered();
         let routing = is_clustered.then(|| {
             Arc::new(SpanRouting::new(
                 &ctx,
                 backlog.clone(),
                 arguments.decision_wait,
+                clustering.is_none(),
             ))
         });
         let drop_reason = |name: &str| format!("drop_policy: {name}");

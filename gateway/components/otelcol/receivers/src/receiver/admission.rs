@@ -29,7 +29,7 @@ type Rejected = Option<(u64, String)>;
 #[derive(Debug)]
 pub(super) struct RequestAdmission {
     pub(super) intake: Intake,
-    /// Routes data to other cluster nodes, if clustering is enabled.
+    /// Routes data to other cluster nodes, unless clustering is disabled.
     pub(super) shard_router: Option<ShardRouter>,
     pub(super) outputs: SignalRouter,
     /// The outputs, behind the tenants' limits.
@@ -138,7 +138,8 @@ impl RequestAdmission {
         let (batch, rejected) = incoming
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
-        let store = |batch| match &self.shard_router {
+        let shard_router = self.shard_router.as_ref();
+        let store = |batch| match shard_router.filter(|router| router.handles(signal)) {
             // Boxed, because this future is several times larger than the other and would be moved
             // for every request.
             Some(shard_router) => Either::Left(Box::pin(shard_router.submit(batch))),

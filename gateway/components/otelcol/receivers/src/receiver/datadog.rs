@@ -51,6 +51,7 @@ use support::clock;
 use self::intake::{IntakeBlock, IntakeForwarder};
 use super::{
     admission::BodyFormat,
+    clustering::{ClusteringBlock, ReceiverRouting},
     http::{HttpIngest, RouteHandler, content_type},
     http_component::{HttpComponent, HttpReceiver, check_address},
 };
@@ -84,6 +85,10 @@ pub struct Arguments {
     /// refused.
     #[block]
     intake: Option<IntakeBlock>,
+    /// How data is distributed across the cluster. In a cluster, an omitted block means enabled where
+    /// the later components need it and allow it. Specific to Corten.
+    #[block]
+    clustering: Option<ClusteringBlock>,
     /// Configures where to send the received data.
     #[block]
     output: OutputBlock,
@@ -106,6 +111,10 @@ impl HttpReceiver for Arguments {
 
     fn output(&self) -> OutputBlock {
         self.output.clone()
+    }
+
+    fn routing(&self) -> Option<ReceiverRouting> {
+        ReceiverRouting::from_block(self.clustering.as_ref())
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {

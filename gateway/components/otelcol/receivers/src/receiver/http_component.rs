@@ -7,11 +7,14 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::ListenAddress,
 };
-use otelcol_shared::{OutputBlock, server_settings::HttpSettings};
+use otelcol_shared::{OutputBlock, server_settings::HttpSettings, sharding::ShardRouter};
 use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
-use super::http::{HttpIngest, RouteHandler, service};
+use super::{
+    clustering::ReceiverRouting,
+    http::{HttpIngest, RouteHandler, service},
+};
 
 /// The arguments of a receiver that consists of one HTTP server.
 pub(super) trait HttpReceiver:
@@ -25,6 +28,11 @@ pub(super) trait HttpReceiver:
 
     /// Where to send the data.
     fn output(&self) -> OutputBlock;
+
+    /// How a cluster routes the data, or `None` if it stays on this node.
+    fn routing(&self) -> Option<ReceiverRouting> {
+        None
+    }
 
     /// Creates the request handler.
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler;
@@ -71,7 +79,12 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
-        let ingest = build_ingest(arguments, &self.ctx)?;
+        let mut ingest = build_ingest(arguments, &self.ctx)?;
+        let router = arguments
+            .routing()
+            .and_then(|routing| routing.router(&self.ctx, &ingest.admission.outputs));
+        let _registration = router.as_ref().map(ShardRouter::register);
+        ingest.admission.shard_router = router;
         let service = service(arguments.clone().handler(ingest));
         let address = arguments.settings().address(arguments.endpoint())?;
         let listener = self.ctx.listen(&address).await?;

@@ -38,6 +38,7 @@ use support::clock;
 
 use super::{
     admission::BodyFormat,
+    clustering::{ClusteringBlock, ReceiverRouting},
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check_address},
 };
@@ -54,6 +55,10 @@ pub struct Arguments {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
+    /// How data is distributed across the cluster. In a cluster, an omitted block means enabled where
+    /// the later components need it and allow it. Specific to Corten.
+    #[block]
+    clustering: Option<ClusteringBlock>,
     /// Configures where to send the metrics.
     #[block]
     output: OutputBlock,
@@ -76,6 +81,10 @@ impl HttpReceiver for Arguments {
 
     fn output(&self) -> OutputBlock {
         self.output.clone()
+    }
+
+    fn routing(&self) -> Option<ReceiverRouting> {
+        ReceiverRouting::from_block(self.clustering.as_ref())
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {

@@ -37,13 +37,14 @@ use tokio_util::sync::CancellationToken;
 
 use self::http::HttpService;
 use super::{
-    super::keyed_output::KeyedOutput,
     admission::{BodyFormat, RequestAdmission},
+    clustering::ReceiverRouting,
     grpc::{GrpcService, UnaryMethod},
     http::HttpIngest,
 };
 
-pub use arguments::{Arguments, ClusteringBlock, GrpcServerBlock, HttpServerBlock};
+pub use super::clustering::ClusteringBlock;
+pub use arguments::{Arguments, GrpcServerBlock, HttpServerBlock};
 
 /// The default `max_connection_age` in a cluster. With the jitter, a new node behind a TCP load
 /// balancer has its share of the clients within two minutes.
@@ -215,16 +216,7 @@ impl Component {
     }
 
     fn shard_router(&self, outputs: &SignalRouter) -> Option<ShardRouter> {
-        let keys = self.arguments.clustering.as_ref()?.keys()?;
-        let signals = Signal::ALL.into_iter();
-        let signals = signals.filter(|signal| !outputs.for_signal(*signal).is_empty());
-        let output = Arc::new(KeyedOutput {
-            component: self.ctx.id().clone(),
-            keys,
-            cluster: self.ctx.services().cluster().clone(),
-            output: Arc::new(outputs.clone()),
-        });
-        ShardRouter::new(keys, &self.ctx, Intake::new(&self.ctx), output, signals)
+        ReceiverRouting::from_block(self.arguments.clustering.as_ref())?.router(&self.ctx, outputs)
     }
 
     fn identification(

@@ -41,6 +41,7 @@ use protos::{
 use self::target_info::TargetInfoCache;
 use super::{
     admission::BodyFormat,
+    clustering::{ClusteringBlock, ReceiverRouting},
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check_address},
 };
@@ -59,6 +60,11 @@ pub struct Arguments {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
+    /// How data is distributed across the cluster. In a cluster, an omitted block means enabled where
+    /// the later components need it and allow it. Specific to Corten.
+    /// The key `resource` consists of the labels `job` and `instance`.
+    #[block]
+    clustering: Option<ClusteringBlock>,
     /// Where to send the metrics.
     #[block]
     output: OutputBlock,
@@ -81,6 +87,13 @@ impl HttpReceiver for Arguments {
 
     fn output(&self) -> OutputBlock {
         self.output.clone()
+    }
+
+    fn routing(&self) -> Option<ReceiverRouting> {
+        let mut routing = ReceiverRouting::from_block(self.clustering.as_ref())?;
+        // The other attributes come from `target_info`, which only some nodes may have received.
+        routing.keys.is_by_target = true;
+        Some(routing)
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {

@@ -42,6 +42,7 @@ use support::clock;
 
 use super::{
     admission::BodyFormat,
+    clustering::{ClusteringBlock, ReceiverRouting},
     http::{HttpIngest, ReceivedRequest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check_address},
 };
@@ -74,6 +75,10 @@ pub struct Arguments {
     hec_metadata_to_otel_attrs: HecAttributeNames,
     #[squash]
     settings: HttpSettings,
+    /// How data is distributed across the cluster. In a cluster, an omitted block means enabled where
+    /// the later components need it and allow it. Specific to Corten.
+    #[block]
+    clustering: Option<ClusteringBlock>,
     /// Where to send the events.
     #[block]
     output: HecOutputBlock,
@@ -151,6 +156,10 @@ impl HttpReceiver for Arguments {
             metrics,
             traces: Vec::new(),
         }
+    }
+
+    fn routing(&self) -> Option<ReceiverRouting> {
+        ReceiverRouting::from_block(self.clustering.as_ref())
     }
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {

@@ -27,6 +27,12 @@ pub(super) struct ClusteringBlock {
 }
 
 impl ClusteringBlock {
+    /// The settings without the block.
+    pub(super) const OMITTED: Self = Self {
+        enabled: true,
+        series_by: None,
+    };
+
     fn check(&self) -> Result<(), ArgumentError> {
         let labels = self.series_by.as_deref().unwrap_or_default();
         let invalid = |why: String| Err(ArgumentError::new("series_by", why));

@@ -12,7 +12,10 @@ use engine::{
         self, Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, OtlpPayload,
         QueueKey, QueueLocation, Refusal, StagedWrites,
     },
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest, Ring, RingKey},
+    cluster::{
+        DefaultRoute, OwnershipSnapshot, PeerAck, PeerFuture, PeerHandler, PeerRequest, Ring,
+        RingKey,
+    },
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, RoutingCounters},
 };
@@ -70,6 +73,8 @@ pub(super) struct SpanRouting {
     /// After this long in the outbox, spans are decided on this node.
     pub(super) owner_timeout: Duration,
     pub(super) counters: RoutingCounters,
+    /// Whether the component has no `clustering` block.
+    is_default: bool,
 }
 
 impl SpanRouting {
@@ -77,6 +82,7 @@ impl SpanRouting {
         ctx: &ComponentContext,
         backlog: Arc<SpanBacklog>,
         decision_wait: Duration,
+        is_default: bool,
     ) -> Self {
         Self {
             ctx: ctx.clone(),
@@ -84,13 +90,34 @@ impl SpanRouting {
             intake: Intake::behind_backlog(ctx),
             owner_timeout: decision_wait.max(OWNER_TIMEOUT_MIN),
             counters: RoutingCounters::new(ctx),
+            is_default,
         }
+    }
+
+    /// Whether traces have owners in the current ring.
+    pub(super) fn is_active(&self) -> bool {
+        let owners = self.ctx.services().cluster().owners().borrow().clone();
+        self.is_active_in(&owners)
+    }
+
+    fn is_active_in(&self, owners: &OwnershipSnapshot) -> bool {
+        let cluster = self.ctx.services().cluster();
+        !self.is_default
+            || matches!(
+                cluster.default_route(owners, self.ctx.id(), batch::Signal::Traces),
+                DefaultRoute::On | DefaultRoute::Undecided
+            )
+    }
+
+    /// This node's name and the ring, or `None` if no other node owns any trace.
+    pub(super) fn shared<'a>(&self, owners: &'a OwnershipSnapshot) -> Option<(&'a str, &'a Ring)> {
+        owners.shared().filter(|_| self.is_active_in(owners))
     }
 
     /// Stages the spans of a source in this node's queue, including those of other owners.
     pub(super) async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let owners = self.ctx.services().cluster().owners().borrow().clone();
-        let Some((me, ring)) = owners.shared().filter(|_| !self.is_replicated(&batch)) else {
+        let Some((me, ring)) = self.shared(&owners).filter(|_| !self.is_replicated(&batch)) else {
             return self.stage_part(batch, false).await;
         };
 

@@ -294,7 +294,8 @@ impl SamplingWorker {
 
     /// Whether spans reach their owners through outboxes.
     fn is_routed(&self) -> bool {
-        self.outgoing.is_some() && !self.is_replicated()
+        let routing = self.common.routing.as_ref();
+        routing.is_some_and(|routing| routing.is_active()) && !self.is_replicated()
     }
 
     fn sends_to_peers(&self) -> bool {
@@ -555,7 +556,7 @@ impl SamplingWorker {
     /// Starts a job that hands undecided traces off to their current owners. Traces that fail to
     /// transfer stay here, and are decided here if they become due first.
     fn start_handoff(&mut self, request: ExportRequest) {
-        if self.is_replicated() {
+        if !self.is_routed() {
             return;
         }
 

@@ -6,9 +6,10 @@ use engine::{graph::ComponentError, net::ListenAddress};
 use otelcol_shared::{
     DebugMetrics, ProfilesOutputBlock,
     server_settings::{GrpcSettings, HttpSettings},
-    sharding::{ShardingKey, ShardingKeys},
 };
 use support::{ArgumentError, tenant::TenantBlock};
+
+use crate::receiver::clustering::ClusteringBlock;
 
 /// Arguments of `otelcol.receiver.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -25,8 +26,8 @@ pub struct Arguments {
     /// unless the user may delegate. Specific to Corten.
     #[block]
     pub tenant: Option<TenantBlock>,
-    /// How data is distributed across the cluster. Without this block, data stays on the node that
-    /// received it. Specific to Corten.
+    /// How data is distributed across the cluster. In a cluster, an omitted block means enabled where
+    /// the later components need it and allow it. Specific to Corten.
     #[block]
     pub clustering: Option<ClusteringBlock>,
     /// Where to send the data.
@@ -35,56 +36,6 @@ pub struct Arguments {
     /// Configures the component's debug metrics.
     #[block]
     pub debug_metrics: Option<DebugMetrics>,
-}
-
-/// How data is distributed across the cluster.
-#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
-pub struct ClusteringBlock {
-    /// Whether to forward data to the node that owns it. Has no effect without a cluster.
-    #[attr]
-    enabled: bool,
-    /// The routing key for log records: `resource`, `service`, or `none` to keep them on the node
-    /// that received them.
-    #[attr(default = ShardingKey::Resource)]
-    logs_by: ShardingKey,
-    /// The routing key for data points: `resource` or `service`. A change takes effect once all nodes
-    /// have it.
-    #[attr(default = ShardingKey::Resource)]
-    metrics_by: ShardingKey,
-    /// The routing key for spans: `trace_id`, `resource`, `service`, or `none` to keep them on the
-    /// node that received them. `trace_id` costs the most, and only service graphs and a tail sampler
-    /// without `clustering` need it.
-    #[attr(default = ShardingKey::TraceId)]
-    traces_by: ShardingKey,
-}
-
-impl ClusteringBlock {
-    fn check(&self) -> Result<(), ArgumentError> {
-        if self.logs_by == ShardingKey::TraceId {
-            let why = "must be \"resource\", \"service\" or \"none\", because only spans always \
-                 have a trace ID";
-            return Err(ArgumentError::new("logs_by", why));
-        }
-        if !matches!(
-            self.metrics_by,
-            ShardingKey::Resource | ShardingKey::Service
-        ) {
-            let why = "must be \"resource\" or \"service\", because the data points of a series \
-                 stay in order only on one node";
-            return Err(ArgumentError::new("metrics_by", why));
-        }
-        Ok(())
-    }
-
-    /// Returns the routing keys, if clustering is enabled.
-    pub(super) fn keys(&self) -> Option<ShardingKeys> {
-        self.enabled.then_some(ShardingKeys {
-            logs: self.logs_by,
-            metrics: self.metrics_by,
-            traces: self.traces_by,
-        })
-    }
 }
 
 /// The gRPC server.
@@ -186,22 +137,5 @@ impl HttpServerBlock {
     /// Returns the listen address.
     pub fn address(&self) -> Result<ListenAddress, ComponentError> {
         self.settings.address(&self.endpoint)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn metrics_cannot_stay_on_the_receiving_node() {
-        let block = |metrics_by| ClusteringBlock {
-            enabled: true,
-            logs_by: ShardingKey::Unrouted,
-            metrics_by,
-            traces_by: ShardingKey::Unrouted,
-        };
-        assert!(block(ShardingKey::Service).check().is_ok());
-        assert!(block(ShardingKey::Unrouted).check().is_err());
     }
 }

@@ -114,7 +114,8 @@ impl OutgoingSpans {
 
     /// Whether another node owns any trace.
     pub(super) fn has_peers(&self) -> bool {
-        self.owners.borrow().shared().is_some()
+        let owners = self.owners.borrow().clone();
+        self.routing.shared(&owners).is_some()
     }
 
     /// Whether another record may be added.
@@ -166,7 +167,7 @@ impl OutgoingSpans {
 
     /// Replaces a shard with one for each of its owners.
     fn route(&mut self, shard: Shard, owners: &OwnershipSnapshot) {
-        let Some((me, ring)) = owners.shared() else {
+        let Some((me, ring)) = self.routing.shared(owners) else {
             return self.local.push_back(shard);
         };
 
