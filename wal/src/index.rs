@@ -119,6 +119,15 @@ impl WalIndex {
         id
     }
 
+    /// Gives a queue a name that is not in use.
+    pub(crate) fn rename_queue(&mut self, id: u32, name: &str) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            self.names.remove(&queue.name);
+            queue.name = name.into();
+            self.names.insert(queue.name.clone(), id);
+        }
+    }
+
     /// Adds a loaded or new stream.
     pub(crate) fn add_stream(&mut self, id: u32, stream: StreamState) {
         for member in &stream.members {

@@ -375,6 +375,13 @@ impl Wal {
         self.remove(name, true)
     }
 
+    /// Renames queues in one fsynced write. Each pair has the old name and the new one. The queues
+    /// leave their pools, and existing handles keep working under the old name. A queue that does not
+    /// exist is skipped, and a new name that is invalid or in use fails the whole call.
+    pub fn rename_queues(&self, names: Vec<(String, String)>) -> Result<(), Error> {
+        self.submit_job(|reply| WriterJob::Rename { names, reply })?
+    }
+
     fn remove(&self, name: &str, if_unused: bool) -> Result<Option<QueueStats>, Error> {
         let id = self.inner.shared.index().queue_id(name);
         let id = id.ok_or_else(|| no_queue(name))?;

@@ -1,11 +1,12 @@
-//! Creates and removes queues. The writer does both, so no group is in progress, and both are
-//! fsynced before they complete.
+//! Creates, renames and removes queues. The writer does this, so no group is in progress, and each
+//! change is fsynced before it completes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
 use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::{MetadataKey, encode_members};
+use crate::log::NAME_BYTES_MAX;
 use crate::log::stats::{self, QueueStats};
 use crate::log::writer::WalWriter;
 use crate::options::QueueLimits;
@@ -42,6 +43,49 @@ impl WalWriter {
             self.shared.index().remove_queue(id);
             Error::Store(self.handle_write_error(&error).to_string())
         })
+    }
+
+    pub(crate) fn rename(&mut self, names: &[(String, String)]) -> Result<(), Error> {
+        self.ensure_open()
+            .map_err(|error| Error::Store(error.to_string()))?;
+
+        let mut index = self.shared.index();
+        let mut taken = BTreeSet::new();
+        for (_, new) in names {
+            if new.is_empty() || new.len() > NAME_BYTES_MAX {
+                return Err(Error::BadName {
+                    limit: NAME_BYTES_MAX,
+                });
+            }
+            if index.queue_id(new).is_some() || !taken.insert(new) {
+                return Err(Error::Store(format!("a queue named {new:?} exists")));
+            }
+        }
+
+        let mut changes = AtomicWriteBatch::default();
+        let mut renamed = Vec::new();
+        for (old, new) in names {
+            if let Some(id) = index.queue_id(old) {
+                index.rename_queue(id, new);
+                let entry = (MetadataKey::Queue(id), new.as_bytes().to_vec());
+                changes.metadata.push(entry);
+                renamed.push((id, old));
+            }
+        }
+        drop(index);
+
+        if let Err(error) = self.put(&changes, true) {
+            for (id, old) in renamed {
+                self.shared.index().rename_queue(id, old);
+            }
+            return Err(Error::Store(self.handle_write_error(&error).to_string()));
+        }
+        for (id, _) in renamed {
+            if let Some(queue) = self.shared.index().queues.get_mut(&id) {
+                queue.pool = None;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn remove(&mut self, id: u32, if_unused: bool) -> Result<Option<QueueStats>, Error> {

@@ -51,6 +51,11 @@ pub(crate) enum WriterJob {
         if_unused: bool,
         reply: SyncSender<Result<Option<QueueStats>, Error>>,
     },
+    /// Give each queue with the first name of a pair the second one.
+    Rename {
+        names: Vec<(String, String)>,
+        reply: SyncSender<Result<(), Error>>,
+    },
     /// Drop the queue's undispatched records that are older than the steady time `before_ms`.
     Expire {
         id: u32,
@@ -166,6 +171,9 @@ impl WalWriter {
                     reply,
                 }) => {
                     let _ = reply.send(self.remove(id, if_unused));
+                }
+                Ok(WriterJob::Rename { names, reply }) => {
+                    let _ = reply.send(self.rename(&names));
                 }
                 Ok(WriterJob::SyncProgress { reply }) => {
                     self.write_progress(true);

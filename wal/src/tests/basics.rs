@@ -401,3 +401,25 @@ async fn closing_is_not_reported_as_a_writer_panic() {
         assert!(reported.await.is_err());
     }
 }
+
+#[tokio::test]
+async fn renamed_queue_keeps_its_records_and_frees_its_name() {
+    let directory = folder();
+    let wal = open(directory.path());
+    let old = queue(&wal, "a");
+    let _other = queue(&wal, "other");
+    wal.commit(vec![append(&[&old], 0, 8)]).await.unwrap();
+    let rename = |new: &str| wal.rename_queues(vec![("a".to_owned(), new.to_owned())]);
+    assert!(rename("other").is_err() && rename("").is_err());
+    rename("b").unwrap();
+
+    let new = queue(&wal, "a");
+    let appends = vec![append(&[&old], 1, 8), append(&[&new], 2, 8)];
+    wal.commit(appends).await.unwrap();
+    wal.close();
+
+    let wal = open(directory.path());
+    assert_eq!(drain(&queue(&wal, "b")).await, [0, 1]);
+    assert_eq!(drain(&queue(&wal, "a")).await, [2]);
+    wal.close();
+}
