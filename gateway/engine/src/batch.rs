@@ -52,7 +52,8 @@ pub use prometheus::PrometheusPayload;
 pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{
     QueueKey, QueueLocation, capped_letters_name, component_of, dead_letters_name, dead_letters_of,
-    exporter_type, has_capped_letters, parse_dead_letters_name,
+    exact_name, exporter_type, has_capped_letters, parse_dead_letters_name, set_aside_from,
+    set_aside_name,
 };
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};

@@ -1,6 +1,7 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
+mod backend_account;
 mod backend_address;
 mod configured;
 mod dead_letter_limits;
@@ -29,6 +30,8 @@ pub use self::tolerance::{OutageTolerance, outage_tolerance, seconds_until_backp
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
+pub(crate) use backend_account::ACCOUNT_COUNTER;
+pub use backend_account::BackendAccount;
 pub use backend_address::{
     AddressDifference, AddressDigest, AddressScope, BackendAddress, RecordRules, basic_user,
 };

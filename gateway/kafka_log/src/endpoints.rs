@@ -6,7 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use engine::{batch::component_of, services::SharedEndpoint};
+use engine::{
+    batch::component_of,
+    services::{BackendAccount, SharedEndpoint},
+};
 use kafka::{ErrorCode, KafkaError, PartitionId, producer::ProducerMessage};
 use prost::Message;
 
@@ -32,6 +35,17 @@ struct RecordedEndpoint {
     fingerprint: u64,
     #[prost(string, tag = "4")]
     topic: String,
+    /// See [`BackendAccount::to_bits`].
+    #[prost(fixed64, tag = "5")]
+    account: u64,
+}
+
+impl RecordedEndpoint {
+    /// Whether its backlog may go to another endpoint.
+    fn may_pass_to(&self, other: &Self) -> bool {
+        let [own, other] = [self.account, other.account].map(BackendAccount::from_bits);
+        !own.is_unrelated_to(other)
+    }
 }
 
 /// Returns the topic of each endpoint of a component, and records the list.
@@ -81,6 +95,7 @@ pub(crate) async fn resolve_topics(
         is_named: endpoints[index].is_named,
         fingerprint: endpoints[index].fingerprint,
         topic: topics[index].clone(),
+        account: endpoints[index].account.to_bits(),
     });
     let wanted: Vec<_> = wanted.collect();
 
@@ -183,6 +198,7 @@ fn assign_topics(
             let found = old.iter().position(|(_, other)| {
                 (!needs_name || other.name == endpoint.name)
                     && (!needs_target || other.fingerprint == endpoint.fingerprint)
+                    && other.may_pass_to(endpoint)
             });
             if let Some(found) = found {
                 endpoint.topic = old.remove(found).1.topic;
@@ -212,6 +228,7 @@ fn assign_topics(
             other_position == position
                 && *position < listed
                 && !(other.is_named && endpoint.is_named)
+                && other.may_pass_to(endpoint)
         });
         match found {
             Some(found) => endpoint.topic = old.remove(found).1.topic,
@@ -233,11 +250,15 @@ mod tests {
 
     use super::*;
 
-    /// Endpoints written as `KEY` or `KEY>TARGET`. A key with a colon is a URL.
+    /// Endpoints written as `KEY` or `KEY>TARGET`. A key with a colon is a URL, and a target may end
+    /// in `@USER`.
     fn parse_endpoints(list: &str) -> Vec<RecordedEndpoint> {
         let endpoints = list.split(' ').map(|text| {
             let (key, target) = text.split_once('>').unwrap_or((text, text));
+            let (url, user) = target.split_once('@').unwrap_or((target, ""));
+            let [urls, users] = [url, user].map(|part| BTreeSet::from([part.to_owned()]));
             RecordedEndpoint {
+                account: BackendAccount::new(&urls, &users).to_bits(),
                 name: key.to_owned(),
                 is_named: !key.contains(':'),
                 fingerprint: xxh64(target.as_bytes(), 0),
@@ -284,6 +305,13 @@ mod tests {
             ("a b, c b, a b", "a b"),
             ("a b, a>b b>a", "b a"),
             ("a b, a>b b>x", "b *"),
+            // A backlog follows a new URL or a new user, but not both.
+            ("a:>a@x, b:>b@x", "a:"),
+            ("a:>a@x, a:>a@y", "a:"),
+            ("a:>a@x, b:>b@y", "b:"),
+            ("a:>a@x, b:>b@y, a:>a@x", "a:"),
+            ("name>a@x, name>b@y", "*"),
+            ("name>a@x, name>b@y, name>a@x", "name"),
         ] {
             assert_eq!(load_lists(lists, BTreeSet::new()), expected, "{lists}");
         }

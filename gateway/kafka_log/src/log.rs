@@ -10,7 +10,7 @@ use engine::{
     batch::{QueueKey, QueueLocation, Refusal, StagedWrites, component_of},
     delivery::{PayloadFamily, exporter_type},
     graph::{ComponentContext, Health},
-    services::{BacklogFence, SharedEndpoint, SharedLog, UnreadData},
+    services::{BackendAccount, BacklogFence, SharedEndpoint, SharedLog, UnreadData},
 };
 use futures::future::BoxFuture;
 use kafka::{ClusterClient, KafkaError, producer::Producer};
@@ -58,6 +58,7 @@ pub struct KafkaLog {
 struct RunningReader {
     topic: Arc<LogTopic>,
     destination: Arc<str>,
+    account: BackendAccount,
     /// When the destination was last seen running.
     seen: Instant,
     stop: CancellationToken,
@@ -150,6 +151,13 @@ impl KafkaLog {
             Arc::new(LogTopic::new(self, topic, is_sampler(destination)))
         });
         Some(topic.clone())
+    }
+
+    /// Whether a destination now has an account to which the data of `account` must not go.
+    pub(crate) fn has_left_account(&self, destination: &str, account: BackendAccount) -> bool {
+        account != BackendAccount::default()
+            && BackendAccount::recorded(self.ctx.services().wal(), destination)
+                .is_unrelated_to(account)
     }
 
     /// The running destinations and samplers.
@@ -259,7 +267,7 @@ impl KafkaLog {
     }
 
     /// Starts and stops readers. If a reload gives a destination another topic, the previous one
-    /// is still read.
+    /// is still read, unless it is for another account.
     fn reconcile(
         self: &Arc<Self>,
         readers: &mut BTreeMap<String, RunningReader>,
@@ -276,13 +284,19 @@ impl KafkaLog {
 
         let destinations = self.destinations();
         for reader in readers.values_mut() {
-            if destinations.contains(&reader.destination) {
+            if self.has_left_account(&reader.destination, reader.account) {
+                reader.stop.cancel();
+            } else if destinations.contains(&reader.destination) {
                 reader.seen = Instant::now();
             } else if reader.seen.elapsed() >= RELOAD_GRACE {
                 reader.stop.cancel();
             }
         }
         for destination in destinations {
+            // Before the topic, so that a reload in between cannot pair an old topic with a new account.
+            let endpoint = self.ctx.services().shared_log().endpoint(&destination);
+            let account = endpoint.map(|(list, index)| list[index].account);
+            let account = account.unwrap_or_default();
             let Some((family, topic)) = family_of(&destination).zip(self.topic_of(&destination))
             else {
                 continue;
@@ -305,6 +319,7 @@ impl KafkaLog {
                 self.clone(),
                 topic.clone(),
                 destination.clone(),
+                account,
                 family,
                 stop.clone(),
             );
@@ -314,6 +329,7 @@ impl KafkaLog {
                 RunningReader {
                     topic,
                     destination,
+                    account,
                     seen,
                     stop,
                     task,

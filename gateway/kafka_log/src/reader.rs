@@ -65,6 +65,8 @@ pub(crate) struct TopicReader {
     pub(crate) log: Arc<KafkaLog>,
     pub(crate) topic: Arc<LogTopic>,
     pub(crate) destination: Arc<str>,
+    /// The account that the topic's data is meant for.
+    account: engine::services::BackendAccount,
     pub(crate) family: PayloadFamily,
     pub(crate) stop: CancellationToken,
     /// When it last received an assignment.
@@ -134,6 +136,7 @@ impl TopicReader {
         log: Arc<KafkaLog>,
         topic: Arc<LogTopic>,
         destination: Arc<str>,
+        account: engine::services::BackendAccount,
         family: PayloadFamily,
         stop: CancellationToken,
     ) -> Self {
@@ -141,6 +144,7 @@ impl TopicReader {
             log,
             topic,
             destination,
+            account,
             family,
             stop,
             assigned_at: None.into(),
@@ -460,6 +464,10 @@ impl TopicReader {
     ) -> Result<wal::Queue, wal::Error> {
         let services = self.log.ctx.services();
         let name = key.queue_name(&self.destination, location);
+        if self.log.has_left_account(&self.destination, self.account) {
+            self.stop.cancel();
+            return Err(wal::Error::NoQueue { queue: name });
+        }
         if self.topic.feeds_sampler {
             return Ok(copies::open_queue(services, name, wal::Pool::Staging)
                 .await?

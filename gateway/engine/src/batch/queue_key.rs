@@ -165,6 +165,27 @@ pub fn component_of(destination: &str) -> &str {
         .map_or(destination, |(component, _)| component)
 }
 
+/// Precedes the number in the name of a destination's queues that were set aside.
+const SET_ASIDE: &str = "~previous-";
+
+/// The name that selects only this destination. A component's ID also selects all its endpoints.
+pub fn exact_name(destination: &str) -> String {
+    let separator = if destination.contains('#') { "" } else { "#" };
+    format!("{destination}{separator}")
+}
+
+/// A name for the queues that a destination had under another account.
+pub fn set_aside_name(destination: &str, number: usize) -> String {
+    format!("{}{SET_ASIDE}{number}", exact_name(destination))
+}
+
+/// The destination whose queues were set aside under this name, if it is such a name.
+pub fn set_aside_from(name: &str) -> Option<&str> {
+    let (destination, number) = name.rsplit_once(SET_ASIDE)?;
+    number.parse::<usize>().ok()?;
+    Some(destination.strip_suffix('#').unwrap_or(destination))
+}
+
 /// The component types whose queues hold requests for a backend. Records can move between
 /// destinations that match the same entry.
 const EXPORTER_TYPES: [&str; 4] = [

@@ -80,12 +80,15 @@ impl UnreadData {
 /// because it depends on the earlier configurations that used the WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SharedEndpoint {
-    /// `COMPONENT#NAME`, with the redacted URL in place of a missing name.
+    /// `COMPONENT#NAME`, with the redacted URL in place of a missing name. It is `COMPONENT` for an
+    /// exporter without `endpoint` blocks.
     pub name: String,
     /// Whether the configuration names it.
     pub is_named: bool,
     /// A hash of its URL, tenant and account.
     pub fingerprint: u64,
+    /// The account that its data is meant for.
+    pub account: crate::services::BackendAccount,
 }
 
 /// The endpoints of a component, and the index of one of them.
@@ -164,7 +167,7 @@ impl SharedLogSlot {
             .then(|| self.items_left.load(Ordering::Relaxed))
     }
 
-    /// The endpoints of a destination's component with its own index, if it is an endpoint.
+    /// The endpoints of a destination's component with its own index, if it is an exporter.
     pub fn endpoint(&self, destination: &str) -> Option<EndpointInList> {
         self.lock_endpoints().get(destination).cloned()
     }

@@ -3,7 +3,8 @@
 //! Queues are found by name, so an endpoint keeps the name that it has: the component's, if it was
 //! the only endpoint, or one derived from its own name or URL. The backlog of a removed endpoint goes
 //! only to a new endpoint that replaces it, one to one. Without such a successor it stays in the WAL
-//! until the endpoint returns or an operator moves or drops it.
+//! until the endpoint returns or an operator moves or drops it. The same holds if the successor has
+//! an [unrelated](BackendAccount::is_unrelated_to) account, which its sender checks.
 
 mod history;
 mod reference;
@@ -18,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use self::history::endpoint_history_owner;
 use self::history::{EndpointHistory, RecordedEndpoint};
 use crate::{
-    services::{Services, SharedEndpoint},
+    services::{BackendAccount, Services, SharedEndpoint},
     telemetry::redact,
 };
 
@@ -70,6 +71,8 @@ impl EndpointIdentity {
 pub struct EndpointSet {
     component: Arc<str>,
     endpoints: Vec<EndpointIdentity>,
+    /// The account of each endpoint, which is set when its sender is created.
+    accounts: Vec<OnceLock<BackendAccount>>,
     /// Computed at first use, when the WAL is open.
     mapping: OnceLock<QueueMapping>,
 }
@@ -116,6 +119,7 @@ impl EndpointSet {
         }
         Ok(Arc::new(Self {
             component: component.clone(),
+            accounts: vec![OnceLock::new(); endpoints.len()],
             endpoints,
             mapping: OnceLock::new(),
         }))
@@ -297,18 +301,40 @@ impl EndpointSet {
 }
 
 impl QueueName {
-    /// Registers the name that an endpoint has on every node, for the shared log.
-    pub(super) fn register_shared_name(&self, services: &Services) {
+    /// Makes an endpoint's account known to the other endpoints of its component.
+    pub(super) fn set_account(&self, account: BackendAccount) {
         if let Self::Endpoint(set, at) = self {
-            let endpoints = set.endpoints.iter().map(|endpoint| SharedEndpoint {
-                name: format!("{}#{}", set.component, endpoint.shared_key()),
-                is_named: endpoint.is_named,
-                fingerprint: endpoint.fingerprint(),
-            });
-            services
-                .shared_log()
-                .set_endpoint(self.get(services.wal()), (endpoints.collect(), *at));
+            set.accounts[*at].get_or_init(|| account);
         }
+    }
+
+    /// Registers the name that a destination has on every node, for the shared log.
+    pub(super) fn register_shared_name(&self, services: &Services, account: BackendAccount) {
+        let list: (Arc<[SharedEndpoint]>, usize) = match self {
+            Self::Endpoint(set, at) => {
+                let endpoints = set.endpoints.iter().zip(&set.accounts);
+                let endpoints = endpoints.map(|(endpoint, account)| SharedEndpoint {
+                    name: format!("{}#{}", set.component, endpoint.shared_key()),
+                    is_named: endpoint.is_named,
+                    fingerprint: endpoint.fingerprint(),
+                    account: account.get().copied().unwrap_or_default(),
+                });
+                (endpoints.collect(), *at)
+            }
+            // The backends of a load balancer are not in the log.
+            Self::Known(name) if name.contains('#') => return,
+            Self::Known(name) => {
+                let only = SharedEndpoint {
+                    name: name.to_string(),
+                    is_named: true,
+                    fingerprint: account.to_bits(),
+                    account,
+                };
+                (Arc::from([only]), 0)
+            }
+        };
+        let name = self.get(services.wal());
+        services.shared_log().set_endpoint(name, list);
     }
 
     /// The names that an unnamed endpoint can have on nodes that have run other configurations.
@@ -341,6 +367,16 @@ impl QueueName {
             Self::Known(name) => name.clone(),
             Self::Endpoint(endpoints, at) => endpoints.mapping(wal).names[*at].clone(),
         }
+    }
+
+    /// The queue names of the removed endpoints that this one has replaced.
+    pub(super) fn predecessors(&self, wal: &wal::Wal) -> Vec<String> {
+        let Self::Endpoint(endpoints, at) = self else {
+            return Vec::new();
+        };
+        let successors = endpoints.mapping(wal).successors.iter();
+        let replaced = successors.filter(|(_, successor)| *successor == at);
+        replaced.map(|(name, _)| name.clone()).collect()
     }
 
     /// Whether this destination delivers the backlog of the removed endpoint with that queue name.

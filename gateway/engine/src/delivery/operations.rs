@@ -16,7 +16,7 @@ use crate::{
     },
     boxed,
     cluster::unix_milliseconds,
-    services::Services,
+    services::{BackendAccount, Services},
 };
 
 /// Bytes and records that are moved in one commit.
@@ -33,7 +33,8 @@ const FULL_TARGET_POLL: Duration = Duration::from_millis(100);
 /// Selects queues. A field that is `None` matches every value.
 #[derive(Clone, Debug, Default)]
 pub struct QueueSelector {
-    /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`.
+    /// A component ID, which includes all its endpoints, or one destination as `ID#NAME`. `ID#` is
+    /// the destination without a name.
     pub component: Option<String>,
     /// The signal.
     pub signal: Option<Signal>,
@@ -119,7 +120,11 @@ pub struct QueueAdmin {
 
 impl QueueSelector {
     fn matches(&self, destination: &str, key: &QueueKey) -> bool {
-        let is_named = |name: &String| name == destination || name == component_of(destination);
+        let is_named = |name: &String| {
+            name == destination
+                || name == component_of(destination)
+                || name.strip_suffix('#') == Some(destination)
+        };
         self.component.as_ref().is_none_or(is_named)
             && self.signal.is_none_or(|signal| signal == key.signal)
             && self
@@ -205,6 +210,13 @@ impl QueueAdmin {
             is_pair
         });
         list
+    }
+
+    /// Whether the data of `from` may move to the running destination `to` without an operator's
+    /// command.
+    pub fn may_follow(&self, from: &str, to: &str) -> bool {
+        let account = |name| BackendAccount::recorded(self.services.wal(), name);
+        !account(from).is_unrelated_to(account(to))
     }
 
     /// Adds the client headers that the destination `to` forwards to records that may move there.

@@ -1,5 +1,6 @@
 //! Connects an exporter's input to its backend: stages batches to queues and runs their consumers.
 
+mod account;
 mod rename;
 mod supervisor;
 
@@ -12,7 +13,10 @@ use std::{
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{
+    sync::{OnceCell, Semaphore},
+    time::sleep,
+};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
@@ -52,7 +56,7 @@ use crate::{
     },
     boxed,
     graph::ComponentContext,
-    services::{DestinationLimits, QueueCharge},
+    services::{BackendAccount, DestinationLimits, QueueCharge},
 };
 
 /// The most queues that one component may have. Each costs memory, and clients choose the
@@ -81,6 +85,9 @@ pub struct QueueSender {
     family: PayloadFamily,
     settings: DeliverySettings,
     destination: Arc<dyn Destination>,
+    account: BackendAccount,
+    /// Set once its queues hold no data of another account.
+    claimed: OnceCell<()>,
     /// This destination's queues, and those inherited from a removed endpoint.
     queues: Mutex<HashMap<PairKey, Arc<QueuePair>>>,
     /// Notified when a queue is opened.
@@ -112,6 +119,9 @@ impl QueueSender {
         destination: Arc<dyn Destination>,
     ) -> Self {
         let destination = LoopGuard::wrap(destination, &ctx);
+        let name: QueueName = name.into();
+        let account = destination.address().account();
+        name.set_account(account);
         let queues = Mutex::default();
         let opened = Arc::default();
         let blocked_queues = Arc::default();
@@ -119,10 +129,12 @@ impl QueueSender {
         Self {
             shared_meter: meter.filter(|meter| meter.is_shared()),
             ctx,
-            name: name.into(),
+            name,
             family,
             settings,
             destination,
+            account,
+            claimed: OnceCell::new(),
             queues,
             opened,
             open_permits: Semaphore::new(CONCURRENT_OPENS),
@@ -137,7 +149,7 @@ impl QueueSender {
     /// If a queue cannot be opened. The sender can then be run again.
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), wal::Error> {
-        self.name.register_shared_name(self.ctx.services());
+        self.claim_queues().await?;
         let registry = self.ctx.services().queues();
         let _limits = registry.register_limits(self.name(), self.limits());
         self.register_address();
@@ -309,7 +321,7 @@ impl QueueSender {
 
             if *owner == *name {
                 self.pair(&key).await?;
-            } else if stats.items > 0 && self.name.inherits(wal, owner) {
+            } else if stats.items > 0 && self.inherits(owner) {
                 let owner: Arc<str> = owner.into();
                 if self
                     .queues
@@ -380,7 +392,7 @@ impl QueueSender {
         charge: QueueCharge,
     ) -> Result<Arc<QueuePair>, wal::Error> {
         // A batch can arrive before `run` starts.
-        self.name.register_shared_name(self.ctx.services());
+        self.claim_queues().await?;
         let wal = self.ctx.services().wal().clone();
         let payload_format = PayloadFormat::for_signal(self.family, pair_key.1.signal);
         let settings = self.settings.queue.clone();

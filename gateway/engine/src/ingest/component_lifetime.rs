@@ -121,7 +121,9 @@ impl Services {
         }
         for counter in self.wal().counters() {
             let name = counter.name();
-            let owner = name.strip_prefix(BLOCK_HASH);
+            let owner = [BLOCK_HASH, crate::services::ACCOUNT_COUNTER]
+                .into_iter()
+                .find_map(|prefix| name.strip_prefix(prefix));
             if let Some(owner) = owner.or_else(|| endpoint_history_owner(name)) {
                 update(owner, &|leftovers| leftovers.counters.push(name.to_owned()));
             } else if let Some(owner) = ledger_counter_owner(name) {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Uri};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::BackendAccount;
 use crate::{batch::RequestMetadata, telemetry::redact::without_credentials};
 
 /// The request headers that belong to an address, by the name under which they are compared.
@@ -63,6 +64,9 @@ pub struct BackendAddress {
     settings: BTreeMap<(AddressScope, &'static str), SettingValue>,
     /// The rules of a destination that can have any.
     pub rules: Option<Arc<dyn RecordRules>>,
+    /// The tenant under which the destination queues data that has none. The data keeps it in a
+    /// handoff, so peers do not compare it.
+    pub queue_tenant: String,
 }
 
 /// Files are read at the comparison, because they change without a reload.
@@ -167,6 +171,20 @@ impl BackendAddress {
     /// Whether it has neither a server nor a name.
     pub(crate) fn is_empty(&self) -> bool {
         self.urls.is_empty() && self.names.is_empty()
+    }
+
+    /// Its URLs, tenant and user, whichever settings name them.
+    pub(crate) fn account(&self) -> BackendAccount {
+        let urls = self.urls.iter();
+        let urls = urls.map(|url| without_credentials(&url.to_string()));
+        let settings = self.settings.iter();
+        let owners = settings
+            .filter(|((scope, _), _)| scope.is_account())
+            .filter_map(|((scope, _), value)| Some((*scope, value.read()?)))
+            .chain([(AddressScope::Tenant, self.queue_tenant.clone())])
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(scope, value)| format!("{} {value}", scope == AddressScope::Tenant));
+        BackendAccount::new(&urls.collect(), &owners.collect())
     }
 
     /// The form in which peers receive the address. `host` is the node's advertised IP address.
@@ -388,6 +406,30 @@ mod tests {
             .map(|address| address.digest(None))
         };
         assert_eq!(digests("sesame"), digests("rotated"));
+    }
+
+    #[test]
+    fn account_is_unrelated_only_if_the_url_and_the_tenant_or_user_differ() {
+        let tenant = |url, name| address(url, "x-scope-orgid", name);
+        let user = |url, login| address(url, "authorization", &basic(login));
+        let queued = |url, name: &str| BackendAddress {
+            queue_tenant: name.to_owned(),
+            ..address(url, "", "")
+        };
+        for (one, other, expected) in [
+            (tenant("http://a", "x"), tenant("http://b", "y"), true),
+            (tenant("http://a", "x"), tenant("http://b", ""), true),
+            (tenant("http://a", "x"), tenant("http://b", "x"), false),
+            (tenant("http://a", "x"), tenant("http://a", "y"), false),
+            (user("http://a", "x:1"), user("http://b", "y:1"), true),
+            (user("http://a", "x:1"), user("http://b", "x:2"), false),
+            (queued("http://a", "x"), queued("http://b", "y"), true),
+            (queued("http://a", "x"), tenant("http://b", "x"), false),
+        ] {
+            let is_unrelated = one.account().is_unrelated_to(other.account());
+            assert_eq!(is_unrelated, expected, "{one:?} {other:?}");
+            assert!(!one.account().is_unrelated_to(BackendAccount::default()));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::BackendAddress;
-use crate::batch::{QueueKey, component_of};
+use crate::batch::{QueueKey, component_of, set_aside_from};
 
 /// How often a waiting command asks the holder of a queue to release it.
 const PREEMPT_INTERVAL: Duration = Duration::from_millis(100);
@@ -248,7 +248,8 @@ impl QueueLockRegistry {
         let reroutes = component
             .rsplit('/')
             .next()
-            .is_some_and(|name| name.starts_with("otelcol."));
+            .is_some_and(|name| name.starts_with("otelcol."))
+            && set_aside_from(owner).is_none();
         let has_consumer = self
             .locks
             .lock()

@@ -72,3 +72,96 @@ async fn renamed_exporter_sends_its_backlog_first() {
 async fn backlog_for_other_credentials_needs_a_move_and_then_goes_first() {
     check_rename("bearer_token = \"other\"", true).await;
 }
+
+/// An endpoint whose tenant is in a header.
+fn endpoint_of(name: &str, backend: &MockEndpoint, tenant: &str) -> String {
+    format!(
+        "endpoint {{
+            name    = {name:?}
+            url     = {:?}
+            headers = {{ \"X-Scope-OrgID\" = {tenant:?} }}
+            queue_config {{ batch_send_deadline = \"10ms\" }}
+        }}",
+        backend.url()
+    )
+}
+
+fn timestamps(backend: &MockEndpoint) -> Vec<i64> {
+    let requests = backend.seen();
+    let samples = requests.iter().flat_map(|request| &request.arrived);
+    samples.map(|sample| sample.timestamp - THEN).collect()
+}
+
+/// Queues a sample for one account, and delivers a newer one to another URL and `tenant`.
+async fn change_account(
+    directory: &std::path::Path,
+    name: &str,
+    [old, new]: [&MockEndpoint; 2],
+    tenant: &str,
+) -> Gateway {
+    old.respond_with(|_| ScriptedResponse::status(503));
+    let gateway = Gateway::start(directory, &endpoint_of(name, old, "first")).await;
+    gateway.send(&scrape(1, 1)).await;
+    gateway.stop().await;
+
+    let gateway = Gateway::start(directory, &endpoint_of(name, new, tenant)).await;
+    gateway.send(&scrape(1, 2)).await;
+    test_support::eventually(async || timestamps(new).contains(&2)).await;
+    gateway
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_follows_a_new_url_only_within_its_account() {
+    for (name, tenant, expected) in [
+        ("", "first", &[1, 2][..]),
+        ("", "second", &[2]),
+        ("eu", "first", &[1, 2]),
+        ("eu", "second", &[2]),
+    ] {
+        let (old, new) = (MockEndpoint::start().await, MockEndpoint::start().await);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = change_account(directory.path(), name, [&old, &new], tenant).await;
+        gateway.stop().await;
+        assert_eq!(timestamps(&new), expected, "{name:?} {tenant}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_of_another_account_is_sent_after_a_move() {
+    let (old, new) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    let directory = tempfile::tempdir().unwrap();
+    old.respond_with(|_| ScriptedResponse::status(503));
+    let gateway = Gateway::start(directory.path(), &endpoint_of("", &old, "first")).await;
+    gateway.send(&scrape(1, 1)).await;
+    gateway.stop().await;
+
+    let gateway = Gateway::start(directory.path(), &endpoint_of("", &new, "second")).await;
+    let selector = QueueSelector {
+        component: Some("prometheus.remote_write.out#~previous-1".to_owned()),
+        ..QueueSelector::default()
+    };
+    let operation = QueueOperation::Move {
+        to: "prometheus.remote_write.out".to_owned(),
+    };
+    let admin = QueueAdmin::new(&gateway.services);
+    test_support::eventually(async || admin.apply(&selector, &operation).await.is_ok()).await;
+    test_support::eventually(async || timestamps(&new) == [1]).await;
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_of_another_account_is_sent_when_that_account_returns() {
+    for name in ["", "eu"] {
+        let (old, new) = (MockEndpoint::start().await, MockEndpoint::start().await);
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = change_account(directory.path(), name, [&old, &new], "second").await;
+        gateway.stop().await;
+
+        let attempts = timestamps(&old).len();
+        old.respond_with(|_| ScriptedResponse::status(204));
+        let gateway = Gateway::start(directory.path(), &endpoint_of(name, &old, "first")).await;
+        gateway.send(&scrape(1, 3)).await;
+        test_support::eventually(async || timestamps(&old)[attempts..] == [1, 3]).await;
+        gateway.stop().await;
+    }
+}

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{QueueLocation, component_of, exporter_type},
+    batch::{QueueLocation, component_of, exact_name, exporter_type},
     delivery::{QueueAdmin, QueueOperation, QueueSelector},
     services::{QueueGuard, Services},
 };
@@ -66,7 +66,7 @@ impl BacklogMove {
 
     fn selector(&self) -> QueueSelector {
         QueueSelector {
-            component: Some(self.from.clone()),
+            component: Some(exact_name(&self.from)),
             signal: self.signal.parse().ok(),
             ..QueueSelector::default()
         }
@@ -78,7 +78,7 @@ impl BacklogMove {
         let mut guards = Vec::new();
         let sources = QueueAdmin::new(services).list(&self.selector());
         for source in sources {
-            if source.destination == self.from && source.stats.records > 0 {
+            if source.stats.records > 0 {
                 let queue = source.key.queue_name(&self.to, QueueLocation::First);
                 let lock = services.queues().lock_of(&queue);
                 guards.push(lock.preempt().await);
@@ -92,12 +92,8 @@ impl BacklogMove {
         let Self { from, to, signal } = self;
         let admin = QueueAdmin::new(services);
         let selector = self.selector();
-        // The name of an unnamed endpoint also selects the other endpoints of its component.
         let queues = admin.list(&selector);
-        if !queues
-            .iter()
-            .any(|queue| queue.destination == *from && queue.stats.records > 0)
-        {
+        if queues.iter().all(|queue| queue.stats.records == 0) {
             return;
         }
 
@@ -105,6 +101,14 @@ impl BacklogMove {
         let target = Arc::<str>::from(to.as_str());
         while !services.queues().destinations().contains(&target) && Instant::now() < deadline {
             sleep(START_POLL).await;
+        }
+        if !admin.may_follow(from, to) {
+            tracing::warn!(
+                %from, %to, %signal,
+                "the backlog of a reverted configuration is for another URL and another tenant or \
+                 user; use `corten queue move` or `corten queue drop`"
+            );
+            return;
         }
         let operation = QueueOperation::Move { to: to.clone() };
         match admin.apply(&selector, &operation).await {

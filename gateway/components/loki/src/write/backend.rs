@@ -34,8 +34,10 @@ impl LokiBackend {
         endpoint: &EndpointBlock,
         metrics: WriteMetrics,
     ) -> Result<Self, ComponentError> {
+        let mut pusher = PushClient::new(&endpoint.push)?;
+        pusher.address.queue_tenant.clone_from(&endpoint.tenant_id);
         Ok(Self {
-            pusher: PushClient::new(&endpoint.push)?,
+            pusher,
             uplink: endpoint.push.link.uplink(),
             retries_429: endpoint.push.retry_on_http_429,
             timeout: endpoint.push.remote_timeout,

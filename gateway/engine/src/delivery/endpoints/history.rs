@@ -16,7 +16,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::batch::{QueueKey, component_of};
+use crate::batch::{QueueKey, component_of, set_aside_from};
 
 const DEFAULT: &str = "endpoint";
 const LIST: &str = "endpoint-list";
@@ -54,7 +54,8 @@ pub(super) struct EndpointHistory {
 
 impl EndpointHistory {
     pub(super) fn load(wal: &wal::Wal, component: &Arc<str>) -> Self {
-        let is_ours = |name: &str| name.split('#').next() == Some(&**component);
+        let is_ours =
+            |name: &str| component_of(name) == &**component && set_aside_from(name).is_none();
         let mut history = Self {
             component: component.clone(),
             ..Self::default()

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::QueueSender;
 use crate::{
-    batch::component_of,
+    batch::{component_of, exact_name},
     cluster::BLOCK_HASH,
     delivery::{QueueAdmin, QueueName, QueueOperation, QueueSelector},
 };
@@ -61,8 +61,7 @@ impl QueueSender {
     async fn take_over(&self, previous: &str) -> Option<bool> {
         let admin = QueueAdmin::new(self.ctx.services());
         let selector = QueueSelector {
-            component: Some(previous.to_owned()),
-
+            component: Some(exact_name(previous)),
             ..QueueSelector::default()
         };
         if admin
@@ -72,11 +71,14 @@ impl QueueSender {
         {
             return Some(true);
         }
-        if self.is_configured(component_of(previous)).await? {
+        let component = self.name();
+        // The same text can refer to variables and components that have changed.
+        if !admin.may_follow(previous, &component)
+            || self.is_configured(component_of(previous)).await?
+        {
             return Some(false);
         }
 
-        let component = self.name();
         let operation = QueueOperation::Move {
             to: component.to_string(),
         };

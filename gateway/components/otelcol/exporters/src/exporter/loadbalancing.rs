@@ -410,7 +410,14 @@ impl Component {
                 let is_ours = owner
                     .strip_prefix(&**self.ctx.id())
                     .is_some_and(|rest| rest.starts_with('#'));
-                if is_ours && !present.iter().any(|name| **name == *owner) {
+                if is_ours
+                    && !present.iter().any(|name| **name == *owner)
+                    && engine::batch::set_aside_from(owner).is_none()
+                {
+                    // All backends have the same tenant and user.
+                    if let Some((_, sender)) = self.pool.load_full().senders.first() {
+                        sender.set_aside_unrelated(owner).await?;
+                    }
                     self.empty(&stats.name, &key, removal).await?;
                 }
             }

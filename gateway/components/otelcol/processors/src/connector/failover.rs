@@ -430,7 +430,7 @@ impl Component {
             return Ok(());
         };
         let selector = QueueSelector {
-            component: Some(queue.destination.clone()),
+            component: Some(engine::batch::exact_name(&queue.destination)),
             signal: Some(queue.key.signal),
             tenant: Some(queue.key.tenant.to_string()),
             parked: None,
