@@ -7,7 +7,7 @@ use ui::units;
 
 use super::{LISTED_MAX, describe_parked};
 use crate::{
-    batch::{Signal, component_of},
+    batch::{Signal, component_of, exact_name},
     delivery::DeadLetters,
     graph::{HealthState, NodeView},
     ledger::{LedgerAccount, ManualPause, QueueBacklog, QueueLag, RetryableFailure},
@@ -36,8 +36,13 @@ pub(super) fn list(
     let letters = DeadLetters::new(services.wal().clone()).items();
     let items: u64 = letters.iter().map(|(_, items)| items).sum();
     if items > 0 {
-        let message =
-            format!("destinations rejected up to {items} items; run `corten dead-letters list`");
+        let names = letters.iter().take(LISTED_MAX);
+        let names: Vec<_> = names.map(|(name, _)| name.as_str()).collect();
+        let message = format!(
+            "destinations rejected up to {items} items; run `corten dead-letters list`, and free their \
+             space with `corten dead-letters replay` or `corten dead-letters remove` ({})",
+            names.join(", ")
+        );
         problems.push(NodeProblem::new(
             ProblemKind::DeadLetters,
             ProblemSeverity::Retrying,
@@ -188,15 +193,34 @@ pub fn describe_lag(account: &LedgerAccount, lag: &QueueLag) -> String {
     )
 }
 
+/// The shell argument that selects only this destination's queues.
+fn command_argument(destination: &str, accounts: &[LedgerAccount]) -> String {
+    let mut others = accounts.iter().map(|account| account.component.as_str());
+    let name = if others.any(|other| other != destination && component_of(other) == destination) {
+        exact_name(destination)
+    } else {
+        destination.to_owned()
+    };
+    if name
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || "._-/#~:".contains(character))
+    {
+        return name;
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
+}
+
 fn queues_without_consumer(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
     let mut stranded: BTreeMap<&str, u64> = BTreeMap::new();
     for (account, backlog) in backlogs(accounts).filter(|(_, backlog)| backlog.has_no_consumer) {
         *stranded.entry(&account.component).or_default() += backlog.items;
     }
     let problems = stranded.into_iter().map(|(destination, items)| {
+        let name = command_argument(destination, accounts);
         let message = format!(
-            "the queue of {destination} has no consumer ({items} items queued); add it to the \
-             configuration again, or use `corten queue move` or `corten queue drop`"
+            "the queue of {destination} has no consumer ({items} items queued); restore its \
+             configuration, or free its space with `corten queue move {name} --to=DESTINATION --yes` \
+             or `corten queue drop {name} --yes`"
         );
         NodeProblem::new(
             ProblemKind::NoConsumer,
