@@ -53,7 +53,7 @@ pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, Queue
 pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
     APPLIED_RULES, HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget,
-    InboxError, OfferResponse, RELABELLED, hand_off_to_peers,
+    InboxError, OfferResponse, RELABELLED, RULES_ENDPOINT, hand_off_to_peers,
 };
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,

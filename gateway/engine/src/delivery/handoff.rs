@@ -21,7 +21,8 @@ mod wire;
 
 pub use inbox::{HandoffInbox, InboxError};
 pub use peers::hand_off_to_peers;
-pub use rules::{APPLIED_RULES, RELABELLED};
+pub(super) use rules::clear_rules_endpoint;
+pub use rules::{APPLIED_RULES, RELABELLED, RULES_ENDPOINT};
 pub use source::{HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget};
 pub(super) use wire::EndpointReference;
 pub use wire::OfferResponse;

@@ -8,7 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::record::{self, RecordError};
+use super::{
+    handoff::clear_rules_endpoint,
+    record::{self, RecordError},
+};
 use crate::{
     batch::{
         QueueKey, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant, component_of,
@@ -360,7 +363,11 @@ impl QueueAdmin {
                     QueueOperation::Retag { tenant } => {
                         record::retag(&entry.record, &done.key.tenant, tenant)
                     }
-                    _ => Ok(entry.record.clone()),
+                    _ => {
+                        let mut record = entry.record.clone();
+                        clear_rules_endpoint(&mut record);
+                        Ok(record)
+                    }
                 });
                 let records: Result<_, RecordError> = records.collect();
                 let records = records.map_err(QueueOperationError::UnreadableRecord)?;

@@ -48,7 +48,7 @@ pub trait RecordRules: fmt::Debug + Send + Sync {
     /// The hash of each rule, in order.
     fn hashes(&self) -> Vec<String>;
 
-    /// Applies the rules that the metadata does not list to an uncompressed body. Returns the new
+    /// Applies the rules that a record with this metadata has still to pass to an uncompressed body. Returns the new
     /// body and the number of dropped items, or `None` if no rule is missing.
     fn apply_missing(&self, metadata: &RequestMetadata, body: &[u8]) -> Option<(Bytes, u64)>;
 }

@@ -165,3 +165,48 @@ async fn backlog_of_another_account_is_sent_when_that_account_returns() {
         gateway.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_rule_applies_to_a_backlog_only_after_a_move() {
+    let rules = |regex: &str| {
+        format!(
+            "write_relabel_config {{
+                source_labels = [\"__name__\"]
+                regex         = {regex:?}
+                action        = \"drop\"
+            }}
+            queue_config"
+        )
+    };
+    for is_moved in [false, true] {
+        let (old, new) = (MockEndpoint::start().await, MockEndpoint::start().await);
+        old.respond_with(|_| ScriptedResponse::status(503));
+        let directory = tempfile::tempdir().unwrap();
+        let text = endpoint_of("eu", &old, "first").replace("queue_config", &rules("none"));
+        let gateway = Gateway::start(directory.path(), &text).await;
+        gateway.send(&scrape(1, 1)).await;
+        gateway.stop().await;
+
+        let tenant = if is_moved { "second" } else { "first" };
+        let text = endpoint_of("eu", &new, tenant).replace("queue_config", &rules(".*"));
+        let gateway = Gateway::start(directory.path(), &text).await;
+        let admin = QueueAdmin::new(&gateway.services);
+        let to = "prometheus.remote_write.out#eu".to_owned();
+        if is_moved {
+            let selector = QueueSelector {
+                component: Some(format!("{to}~previous-1")),
+                ..QueueSelector::default()
+            };
+            let operation = QueueOperation::Move { to };
+            test_support::eventually(async || admin.apply(&selector, &operation).await.is_ok())
+                .await;
+        }
+        test_support::eventually(async || {
+            let queues = admin.list(&QueueSelector::default());
+            queues.iter().all(|queue| queue.stats.records == 0)
+        })
+        .await;
+        assert_eq!(timestamps(&new).is_empty(), is_moved);
+        gateway.stop().await;
+    }
+}

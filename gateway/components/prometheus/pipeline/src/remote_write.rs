@@ -163,7 +163,9 @@ impl EndpointQueue {
             EndpointMetrics::new(ctx, &name, &engine::telemetry::redact::url(&url), sizes);
 
         let forwarded_headers = endpoint.include_metadata_keys.clone();
-        let mut context_keys = vec![APPLIED_RULES.to_owned(), HA_REPLICA.to_owned()];
+        let mut context_keys = [APPLIED_RULES, delivery::RULES_ENDPOINT, HA_REPLICA]
+            .map(str::to_owned)
+            .to_vec();
         context_keys.extend_from_slice(&forwarded_headers);
 
         let wal = arguments.wal.as_ref();
@@ -182,7 +184,11 @@ impl EndpointQueue {
             context_keys,
         };
 
-        let rules = BacklogRules::new(&endpoint.write_relabel_configs)?;
+        let rules = BacklogRules::new(
+            &endpoint.write_relabel_configs,
+            ctx.id(),
+            (key, &endpoint.target()),
+        )?;
         let applied_rules = rules.applied();
         let backend = Arc::new(RemoteWriteBackend::new(endpoint, rules, metrics.clone())?);
         admit(ctx, &*backend)?;

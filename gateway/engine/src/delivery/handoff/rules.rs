@@ -14,6 +14,10 @@ use crate::{
 /// without it is sent unchanged.
 pub const APPLIED_RULES: &str = ":rules";
 
+/// The record metadata that identifies the endpoint whose rules are listed. Any other endpoint, and
+/// every endpoint if it is empty or missing, applies all its rules that the record has not passed.
+pub const RULES_ENDPOINT: &str = ":rules-endpoint";
+
 /// The ledger reason of queued samples that a later rule dropped.
 pub const RELABELLED: &str = "write_relabel";
 
@@ -23,6 +27,18 @@ fn applied_rules(record: &wal::Record) -> Option<Vec<String>> {
     let list = stored.metadata.values(APPLIED_RULES).next()?;
     let hashes = list.split(',').filter(|hash| !hash.is_empty());
     Some(hashes.map(str::to_owned).collect())
+}
+
+/// Makes a record that moves to another endpoint pass that endpoint's rules.
+pub(in crate::delivery) fn clear_rules_endpoint(record: &mut wal::Record) {
+    let has_endpoint = |stored: record::StoredRecord| {
+        let mut values = stored.metadata.values(RULES_ENDPOINT);
+        values.any(|value| !value.is_empty())
+    };
+    if record::decode(record).is_ok_and(has_endpoint) {
+        let header = (RULES_ENDPOINT.to_owned(), String::new());
+        record::set_headers(record, &RequestMetadata::new([header]));
+    }
 }
 
 /// Adds rules to the list of a record.
@@ -82,5 +98,10 @@ pub(super) fn exempt_from(record: &mut wal::Record, own: &[String], source: &[St
     let exempt = own
         .iter()
         .filter(|hash| !has_list || !source.contains(hash));
+    let before = applied_rules(record);
     add_to_list(record, exempt);
+    // The list now mixes two nodes' rules, so it cannot show which rules are appended later.
+    if applied_rules(record) != before {
+        clear_rules_endpoint(record);
+    }
 }

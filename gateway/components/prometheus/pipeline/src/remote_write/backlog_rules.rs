@@ -1,13 +1,16 @@
 //! Applies `write_relabel_config` rules to samples that were queued before the rules existed.
 //!
 //! Rules normally run before the WAL. Each record lists the rules that it has passed, so a backlog
-//! cannot bypass a rule that was added later, or the rules of an endpoint that replaces its own. No
+//! cannot bypass a rule that was appended later, or the rules of an endpoint that replaces its own. No
 //! rule runs twice, because rules are not idempotent.
+//!
+//! Any other edit of an endpoint's rules leaves its backlog alone. An edited or inserted rule expects
+//! labels that the later rules have already rewritten.
 
 use bytes::Bytes;
 use engine::{
     batch::RequestMetadata,
-    delivery::{APPLIED_RULES, RecordRules},
+    delivery::{APPLIED_RULES, RULES_ENDPOINT, RecordRules},
     graph::{ComponentError, ErrorContext},
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
@@ -20,11 +23,18 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) struct BacklogRules {
     /// Each rule with its hash.
     rules: Vec<(String, RelabelRule)>,
+    /// The hashes of the endpoint's key and target. It is the same endpoint while either is unchanged.
+    endpoint: [String; 2],
     applied: RequestMetadata,
 }
 
 impl BacklogRules {
-    pub(super) fn new(blocks: &[RuleBlock]) -> Result<Self, ComponentError> {
+    /// `key` and `target` are those of [`engine::delivery::EndpointIdentity`].
+    pub(super) fn new(
+        blocks: &[RuleBlock],
+        component: &str,
+        (key, target): (&str, &str),
+    ) -> Result<Self, ComponentError> {
         let compile = |block: &RuleBlock| {
             let rule = block.compile().context("rule")?;
             Ok((hash_rule(block), rule))
@@ -34,8 +44,16 @@ impl BacklogRules {
             .map(compile)
             .collect::<Result<_, ComponentError>>()?;
         let hashes: Vec<&str> = rules.iter().map(|(hash, _)| hash.as_str()).collect();
-        let applied = RequestMetadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
-        Ok(Self { rules, applied })
+        let endpoint = [key, target].map(|part| hash_fields(&[component, part]));
+        let applied = RequestMetadata::new([
+            (APPLIED_RULES.to_owned(), hashes.join(",")),
+            (RULES_ENDPOINT.to_owned(), endpoint.join(",")),
+        ]);
+        Ok(Self {
+            rules,
+            endpoint,
+            applied,
+        })
     }
 
     /// The metadata of a record that has passed all of these rules.
@@ -43,14 +61,27 @@ impl BacklogRules {
         self.applied.clone()
     }
 
-    /// The rules that a record with this metadata has not passed, if there are any.
+    /// The rules that a record with this metadata has still to pass, if there are any.
     pub(super) fn missing(&self, record: &RequestMetadata) -> Option<RelabelRules> {
         let applied = record.values(APPLIED_RULES).next()?;
-        let is_missing =
-            |(hash, _): &&(String, RelabelRule)| applied.split(',').all(|other| other != hash);
-        let missing = self.rules.iter().filter(is_missing);
-        let missing: Vec<RelabelRule> = missing.map(|(_, rule)| rule.clone()).collect();
+        let mut applied = applied.split(',').filter(|hash| !hash.is_empty());
+        let mut rules = self.rules.iter();
+        let missing: Vec<RelabelRule> = if self.is_endpoint_of(record) {
+            if !applied.all(|hash| rules.next().is_some_and(|(own, _)| own == hash)) {
+                return None;
+            }
+            rules.map(|(_, rule)| rule.clone()).collect()
+        } else {
+            let missing = rules.filter(|(own, _)| applied.clone().all(|hash| hash != own));
+            missing.map(|(_, rule)| rule.clone()).collect()
+        };
         (!missing.is_empty()).then(|| RelabelRules::new(missing))
+    }
+
+    fn is_endpoint_of(&self, record: &RequestMetadata) -> bool {
+        let hashes = record.values(RULES_ENDPOINT).next().unwrap_or_default();
+        let mut pairs = hashes.split(',').zip(&self.endpoint);
+        pairs.any(|(hash, own)| hash == own)
     }
 }
 
@@ -95,8 +126,11 @@ fn hash_rule(rule: &RuleBlock) -> String {
         &rule.source_labels.join(","),
         &rule.target_label,
     ];
-    let text = fields.map(String::as_str).join("\0");
-    format!("{:08x}", xxh3_64(text.as_bytes()) >> 32)
+    hash_fields(&fields.map(String::as_str))
+}
+
+fn hash_fields(fields: &[&str]) -> String {
+    format!("{:08x}", xxh3_64(fields.join("\0").as_bytes()) >> 32)
 }
 
 #[cfg(test)]
@@ -118,28 +152,58 @@ mod tests {
         }
     }
 
-    #[test]
-    fn backlog_passes_exactly_the_rules_that_it_has_not_passed() {
-        let mut writer = SeriesWriter::new();
-        for name in ["public_up", "internal_revenue"] {
+    /// The rules of an endpoint with this key and target. Each character is a rule that drops the
+    /// series of that name.
+    fn rules(names: &str, endpoint: (&str, &str)) -> BacklogRules {
+        let blocks = names.chars().map(|name| keep_rule(&format!("[^{name}]")));
+        BacklogRules::new(&blocks.collect::<Vec<_>>(), "component", endpoint).unwrap()
+    }
+
+    /// The series among `a`, `b` and `c` that these rules drop from a queued record.
+    fn dropped_series(rules: &BacklogRules, record: &RequestMetadata) -> String {
+        let is_dropped = |name: &&str| {
             let mut set = LabelSet::new();
             let mut labels = Vec::new();
             set.push("__name__", name);
             set.encode(&mut labels).unwrap();
+            let mut writer = SeriesWriter::new();
             writer.sample(&labels, 1.0, 5, None);
+            let relabelled = rules.apply_missing(record, &writer.take().0);
+            relabelled.is_some_and(|(body, dropped)| (series(&body).count(), dropped) == (0, 1))
+        };
+        ["a", "b", "c"].into_iter().filter(is_dropped).collect()
+    }
+
+    #[test]
+    fn same_endpoint_applies_only_appended_rules() {
+        for endpoint in [("key", "url"), ("key", "new"), ("new", "url")] {
+            for (old, new, expected) in [
+                ("a", "a", ""),
+                ("", "ab", "ab"),
+                ("a", "abc", "bc"),
+                ("a", "b", ""),
+                ("ab", "cb", ""),
+                ("a", "ba", ""),
+                ("ab", "a", ""),
+            ] {
+                let record = rules(old, ("key", "url")).applied();
+                let dropped = dropped_series(&rules(new, endpoint), &record);
+                assert_eq!(dropped, expected, "{old} to {new} at {endpoint:?}");
+            }
         }
-        let body = writer.take().0;
-        let old = BacklogRules::new(&[keep_rule("matches nothing now")]).unwrap();
-        let new =
-            BacklogRules::new(&[keep_rule("matches nothing now"), keep_rule("public_.*")]).unwrap();
-        assert!(new.missing(&new.applied()).is_none());
-        assert!(new.missing(&RequestMetadata::default()).is_none());
-        let (body, dropped) = relabel_request(&body, &new.missing(&old.applied()).unwrap());
-        assert_eq!((series(&body).count(), dropped), (1, 1));
-        let none = BacklogRules::new(&[]).unwrap();
-        assert_eq!(
-            relabel_request(&body, &new.missing(&none.applied()).unwrap()).1,
-            1
-        );
+    }
+
+    #[test]
+    fn other_endpoint_applies_the_rules_that_a_record_has_not_passed() {
+        let record = rules("ab", ("key", "url")).applied();
+        assert_eq!(dropped_series(&rules("cb", ("new", "new")), &record), "c");
+
+        let same = rules("cb", ("key", "url"));
+        let moved = record.iter().map(|(name, value)| {
+            let value = if name == RULES_ENDPOINT { "" } else { value };
+            (name.to_owned(), value.to_owned())
+        });
+        assert_eq!(dropped_series(&same, &RequestMetadata::new(moved)), "c");
+        assert!(same.missing(&RequestMetadata::default()).is_none());
     }
 }
