@@ -17,6 +17,7 @@ mod prometheus;
 pub mod pyroscope;
 pub mod rejections;
 pub mod remote_write;
+mod stated_limits;
 mod tempo;
 mod thanos;
 

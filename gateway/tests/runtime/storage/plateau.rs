@@ -10,7 +10,8 @@ use axum::{
 use serde_json::{Value, json};
 use test_support::{Gateway, free_address, http_request, until};
 
-const TOO_MANY_LABELS: &str = "too many labels (err-mimir-max-label-names-per-series)";
+const TOO_MANY_LABELS: &str = "received a series whose number of labels exceeds the limit (actual: \
+                               31, limit: 30) (err-mimir-max-label-names-per-series)";
 const TOO_OLD: &str = "too old (err-mimir-sample-timestamp-too-old)";
 
 /// Starts a backend and scrape target. Below `/invalid` and `/old`, it rejects a part of each request.

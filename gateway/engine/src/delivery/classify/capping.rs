@@ -1,15 +1,21 @@
 //! Decides whether the dead letter of a partly stored request is capped.
 //!
 //! A few bad series can make every request a dead letter. Such letters are mostly copies of stored
-//! data, so only the newest are kept. Letters whose data a replay can rescue are never capped.
+//! data, so only the newest are kept. That needs evidence that few items were rejected: the backend's
+//! count, or the limit in its error. Letters for an age, an order or a cardinality are never capped.
+
+use bytes::Bytes;
 
 use super::{
     ERROR_BYTES_MAX,
     model::{ErrorMeaning, find_all_errors, normalize},
-    pyroscope,
     rejections::ValidItemsOutcome,
+    stated_limits::StatedLimits,
 };
-use crate::{batch::Signal, delivery::Rejection};
+use crate::{
+    batch::Signal,
+    delivery::{PayloadFormat, Rejection},
+};
 
 /// A backend has rejected few items if they are less than one in this many.
 const FEW_PART: u64 = 10;
@@ -46,22 +52,12 @@ const RESCUABLE_WORDS: [&str; 27] = [
     "rolled back",
 ];
 
-/// What an error implies about a replay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ErrorClass {
-    /// The labels or values are invalid.
-    Invalid,
-    /// The data is valid, and the backend may accept it later.
-    Rescuable,
-    /// Only the number of rejected items decides.
-    Other,
-}
-
-impl ErrorClass {
-    /// A reason that is not listed is rescuable, so that a new one loses no data.
-    fn of_reason(reason: &str) -> Self {
-        match reason {
-            "invalid"
+/// Whether the backend may accept the rejected data later. A reason that is not listed counts as
+/// such, so that a new one loses no data.
+fn is_rescuable_reason(reason: &str) -> bool {
+    !matches!(
+        reason,
+        "invalid"
             | "invalid_labels"
             | "missing_labels"
             | "missing_enforced_labels"
@@ -76,62 +72,73 @@ impl ErrorClass {
             | "malformed_profile"
             | "profile_size_limit"
             | "samples_limit"
-            | "sample_labels_limit" => Self::Invalid,
-            "partial_success" | "refused" | "too_far_in_future" | "unsupported" => Self::Other,
-            _ => Self::Rescuable,
-        }
-    }
-
-    fn of_error(meaning: ErrorMeaning) -> Self {
-        let reason = meaning.to_rejection().reason;
-        reason.map_or(Self::Rescuable, Self::of_reason)
-    }
+            | "sample_labels_limit"
+            | "partial_success"
+            | "refused"
+            | "too_far_in_future"
+            | "unsupported"
+    )
 }
 
-/// Whether the dead letter of a request with this many items is capped.
-pub(in crate::delivery) fn is_capped(signal: Signal, rejection: &Rejection, items: u64) -> bool {
+/// Whether the dead letter of a request with this many items is capped. `body` returns the
+/// uncompressed request, which is needed only if the backend reported no count.
+pub(in crate::delivery) fn is_capped(
+    (signal, format): (Signal, PayloadFormat),
+    rejection: &Rejection,
+    items: u64,
+    body: impl FnOnce() -> Option<Bytes>,
+) -> bool {
     // A longer list of errors is truncated, and its end may have any error.
     if rejection.valid_items != ValidItemsOutcome::Stored
-        || ErrorClass::of_reason(rejection.reason) == ErrorClass::Rescuable
+        || is_rescuable_reason(rejection.reason)
         || rejection.full_message.len() >= ERROR_BYTES_MAX
     {
         return false;
     }
 
     let message = normalize(&rejection.full_message);
-    let classes = classify_errors(signal, &message);
     let mut parts = message.split(['\n', ';']);
-    if classes.contains(&ErrorClass::Rescuable) || parts.any(|part| is_rescuable(signal, part)) {
+    if has_rescuable_error(signal, &message) == Some(true)
+        || parts.any(|part| is_rescuable(signal, part))
+    {
         return false;
     }
 
-    let is_invalid = !classes.is_empty()
-        && !classes.contains(&ErrorClass::Other)
-        && (signal != Signal::Profiles || pyroscope::has_attempted_all(&message));
-    let rejected = rejection.rejected.filter(|_| !rejection.is_lower_bound);
-    is_invalid || rejected.is_some_and(|rejected| rejected.saturating_mul(FEW_PART) < items)
+    let reported = rejection.rejected.filter(|_| !rejection.is_lower_bound);
+    let rejected = reported.or_else(|| {
+        let limits = StatedLimits::read(&message)?;
+        let offenders = limits.count_offenders(format, &body()?, &rejection.full_message)?;
+        Some(offenders.max(rejection.rejected.unwrap_or(0)))
+    });
+    rejected.is_some_and(|rejected| rejected.saturating_mul(FEW_PART) < items)
 }
 
-fn classify_errors(signal: Signal, message: &str) -> Vec<ErrorClass> {
-    let errors = find_all_errors(signal, message).into_iter();
-    errors.map(ErrorClass::of_error).collect()
+/// Whether one of the known errors in a message is rescuable. `None` if it has no known error.
+fn has_rescuable_error(signal: Signal, message: &str) -> Option<bool> {
+    let is_rescuable = |error: &ErrorMeaning| {
+        let reason = error.to_rejection().reason;
+        reason.is_none_or(is_rescuable_reason)
+    };
+    let errors = find_all_errors(signal, message);
+    (!errors.is_empty()).then(|| errors.iter().any(is_rescuable))
 }
 
 /// Judges one error of a list, so that a known error does not hide an unknown one. The words are not
 /// searched in a known error, where they can only be part of a name.
 fn is_rescuable(signal: Signal, error: &str) -> bool {
-    let classes = classify_errors(signal, error);
-    if !classes.is_empty() {
-        return classes.contains(&ErrorClass::Rescuable);
-    }
-    let error = error.replace(['-', '_'], " ");
-    RESCUABLE_WORDS.iter().any(|words| error.contains(words))
+    has_rescuable_error(signal, error).unwrap_or_else(|| {
+        let error = error.replace(['-', '_'], " ");
+        RESCUABLE_WORDS.iter().any(|words| error.contains(words))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use http::{HeaderMap, StatusCode};
-    use protos::{prometheus::Version, response::PartialSuccess};
+    use protos::{
+        prometheus::{LabelSet, SeriesWriter, Version},
+        response::PartialSuccess,
+    };
 
     use super::*;
     use crate::delivery::{
@@ -143,69 +150,76 @@ mod tests {
     };
 
     const ITEMS: u64 = 100;
-    const WIDE: &str = "too many labels (err-mimir-max-label-names-per-series)";
+    const WIDE: &str = "received a series whose number of labels exceeds the limit (actual: 2, \
+                        limit: 1) (err-mimir-max-label-names-per-series)";
     const FUTURE: &str = "too far in the future (err-mimir-too-far-in-future)";
 
-    fn caps(signal: Signal, verdict: &DeliveryVerdict) -> bool {
+    /// For a write request in which `wide` of the series have two labels.
+    fn caps_with(signal: Signal, verdict: &DeliveryVerdict, wide: u64) -> bool {
         let DeliveryVerdict::Rejected(rejection) = verdict else {
             panic!("expected a rejection: {verdict:?}");
         };
-        is_capped(signal, rejection, ITEMS)
+        let mut writer = SeriesWriter::new();
+        for number in 0..ITEMS {
+            let mut set = LabelSet::new();
+            set.push("__name__", &format!("up{number}"));
+            if number < wide {
+                set.push("a", "b");
+            }
+            let mut labels = Vec::new();
+            set.encode(&mut labels).unwrap();
+            writer.sample(&labels, 1.0, 5, None);
+        }
+        let body = || Some(writer.take().0.into());
+        is_capped((signal, PayloadFormat::Prometheus), rejection, ITEMS, body)
+    }
+
+    fn caps(signal: Signal, verdict: &DeliveryVerdict) -> bool {
+        caps_with(signal, verdict, 1)
+    }
+
+    fn reject(signal: Signal, status: u16, error: &str) -> DeliveryVerdict {
+        let status = StatusCode::from_u16(status).unwrap();
+        classify::http(signal, status, &HeaderMap::new(), error.as_bytes())
     }
 
     #[test]
-    fn error_without_a_count_is_capped_only_for_invalid_data() {
+    fn stated_limit_caps_a_request_with_under_a_tenth_of_offenders() {
+        let verdict = reject(Signal::Metrics, 400, WIDE);
+        for (wide, expected) in [(0, true), (9, true), (10, false), (ITEMS, false)] {
+            assert_eq!(
+                caps_with(Signal::Metrics, &verdict, wide),
+                expected,
+                "{wide}"
+            );
+        }
+    }
+
+    #[test]
+    fn error_without_a_count_or_a_limit_is_not_capped() {
         use Signal::{Logs, Metrics, Profiles, Traces};
-        let profile = |index| {
-            format!("push series with index {index} and id 1 failed: invalid_argument: no type")
-        };
-        for (signal, status, error, expected) in [
-            (Metrics, 400, WIDE, true),
-            (Metrics, 400, "(err-mimir-exemplar-labels-too-long)", true),
-            (Metrics, 400, "(err-mimir-sample-out-of-order)", false),
-            (Metrics, 400, "(err-mimir-sample-timestamp-too-old)", false),
-            (Metrics, 400, "(err-mimir-too-far-in-past)", false),
-            (Metrics, 400, "(err-mimir-max-series-per-user)", false),
-            (Metrics, 400, FUTURE, false),
-            (Metrics, 400, "series has too many labels (actual: 31", true),
-            (Metrics, 400, "per-user series limit of 1 exceeded", false),
-            (Metrics, 409, "add 1 series: out of order labels", true),
-            (
-                Metrics,
-                409,
-                "add 1 series: out of order labels; add 2 samples: too old sample",
-                false,
-            ),
-            (Metrics, 409, "conflict", false),
-            (Metrics, 400, "invalid metric name or labels, got {}", false),
-            (Metrics, 400, "an unknown error", false),
-            (
-                Logs,
-                400,
-                "stream '{a=\"entry too far behind\"}' has label name too long",
-                true,
-            ),
-            (
-                Logs,
-                400,
-                "has label name too long; has timestamp too old",
-                false,
-            ),
-            (Logs, 400, "maximum active stream limit exceeded", false),
-            (Logs, 400, "couldn't parse labels", false),
-            (Traces, 400, "trace ids must be 128 bit", false),
-            (Profiles, 400, profile(3).as_str(), true),
-            (Profiles, 400, profile(0).as_str(), false),
-            (
-                Profiles,
-                400,
-                format!("{} outside of ingestion window", profile(3)).as_str(),
-                false,
-            ),
+        let profile = "push series with index 3 and id 1 failed: invalid_argument: no type";
+        for (signal, status, error) in [
+            (Metrics, 400, "(err-mimir-max-label-names-per-series)"),
+            (Metrics, 400, "(err-mimir-label-name-too-long)"),
+            (Metrics, 400, "(err-mimir-exemplar-labels-missing)"),
+            (Metrics, 400, "(err-mimir-sample-out-of-order)"),
+            (Metrics, 400, "(err-mimir-sample-timestamp-too-old)"),
+            (Metrics, 400, "(err-mimir-max-series-per-user)"),
+            (Metrics, 400, FUTURE),
+            (Metrics, 400, "series has too many labels (actual: 31"),
+            (Metrics, 400, "per-user series limit of 1 exceeded"),
+            (Metrics, 409, "add 1 series: out of order labels"),
+            (Metrics, 409, "conflict"),
+            (Metrics, 400, "invalid metric name or labels, got {}"),
+            (Metrics, 400, "an unknown error"),
+            (Logs, 400, "stream '{a=\"b\"}' has label name too long"),
+            (Logs, 400, "maximum active stream limit exceeded"),
+            (Logs, 400, "couldn't parse labels"),
+            (Traces, 400, "trace ids must be 128 bit"),
+            (Profiles, 400, profile),
         ] {
-            let status = StatusCode::from_u16(status).unwrap();
-            let verdict = classify::http(signal, status, &HeaderMap::new(), error.as_bytes());
-            assert_eq!(caps(signal, &verdict), expected, "{error}");
+            assert!(!caps(signal, &reject(signal, status, error)), "{error}");
         }
     }
 
@@ -219,7 +233,7 @@ mod tests {
             (1, "out-of-order samples", false),
             (1, "(err-mimir-max-series-per-metric)", false),
             (1, late_error.as_str(), false),
-            (50, WIDE, true),
+            (50, WIDE, false),
             (0, WIDE, true),
             (1, FUTURE, true),
             (0, FUTURE, false),
@@ -259,7 +273,8 @@ mod tests {
             (204, 50, "", false),
             (400, 99, "an unknown error", true),
             (400, 50, "an unknown error", false),
-            (400, 50, "invalid metric name or labels, got {}", true),
+            (400, 50, "invalid metric name or labels, got {}", false),
+            (400, 99, "invalid metric name or labels, got {}", true),
             (400, 99, "out of order sample for series {}", false),
             (
                 400,

@@ -121,13 +121,6 @@ pub(super) static MODEL: BackendModel = BackendModel {
 /// Starts the error of each failed profile.
 const FAILURE: &str = "push series with index";
 
-/// Whether an error shows that every profile was attempted. Older versions stop at the first failure,
-/// and report it with index 0.
-pub(super) fn has_attempted_all(message: &str) -> bool {
-    let mut failures = message.split(FAILURE).skip(1);
-    failures.any(|failure| !failure.trim_start().starts_with('0'))
-}
-
 /// Whether several profiles failed, and not all of them because they are invalid.
 fn has_retryable_failure(message: &str) -> bool {
     let failures = message.matches(FAILURE).count();

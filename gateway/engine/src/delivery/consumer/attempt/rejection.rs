@@ -63,7 +63,9 @@ impl RequestSender {
         }
         let rejected = rejection.rejected.unwrap_or(items);
         let rejected = rejected.min(items.saturating_sub(stored_before)).max(1);
-        let is_capped = is_capped(self.key.signal, rejection, items);
+        let body = || request.select(&progress.items(&sub.range)).ok();
+        let kind = (self.key.signal, self.payload_format);
+        let is_capped = is_capped(kind, rejection, items, body);
         let is_capped = is_capped
             || RequestHistograms::new(request).explain(rejection, &progress.items(&sub.range));
         progress.reject_some(&sub, rejected, reason, message, is_capped);
