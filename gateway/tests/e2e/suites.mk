@@ -222,6 +222,7 @@ scrapers: tested
 upgrade: tested released
 	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) $(RELEASED)
 	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $(RELEASED)
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/default_routing.py $(TESTED) $(RELEASED)
 
 remote-write-upgrade: tested released
 	$(if $(PROMETHEUS3),,cd $(E2E)/prometheus/server && go mod download $(PROMETHEUS_MODULE) && GOWORK=off go build \
