@@ -32,6 +32,7 @@ config: |
   		include_metadata = true
   	}
 
+  	// Unlike the default, this block also routes while a pod runs Corten 0.3.0, as during an upgrade.
   	clustering {
   		enabled = true
 
