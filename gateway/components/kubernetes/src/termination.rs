@@ -23,6 +23,9 @@ pub enum PodRemoval {
     /// Its node may be removed together with a local volume.
     #[error("the pod is evicted")]
     Eviction,
+    /// The kubelet publishes its reason, such as a node shutdown, only after the containers exit.
+    #[error("the kubelet is stopping the pod, which has not been deleted")]
+    StoppedByKubelet,
     /// The volume is deleted with the pod.
     #[error("the pod's volume {STORAGE_VOLUME:?} is not a persistent volume claim")]
     NoPersistentVolume,
@@ -107,6 +110,10 @@ fn check_objects(stateful_set: &Value, pod: &Value, ordinal: u64) -> Result<(), 
         return Err(PodRemoval::Eviction);
     }
 
+    if pod["metadata"]["deletionTimestamp"].is_null() {
+        return Err(PodRemoval::StoppedByKubelet);
+    }
+
     let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
     if volumes
         .any(|volume| volume["name"] == STORAGE_VOLUME && volume["persistentVolumeClaim"].is_null())
@@ -129,13 +136,17 @@ mod tests {
         let deleted = json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}, "spec": {"replicas": 3}});
         let pod = |source: &str, disruption: &str| {
             json!({
+                "metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"},
                 "spec": {"volumes": [{"name": "temporary", "emptyDir": {}}, {"name": "storage", source: {}}]},
                 "status": {"conditions": [{"type": "Ready", "status": "True"}, {"type": "DisruptionTarget", "status": disruption}]},
             })
         };
         let healthy = pod("persistentVolumeClaim", "False");
+        let mut not_deleted = healthy.clone();
+        not_deleted["metadata"] = json!({});
         for (stateful_set, pod, ordinal, expected) in [
             (&three, &healthy, 2, "Ok(())"),
+            (&three, &not_deleted, 2, "Err(StoppedByKubelet)"),
             (&three, &healthy, 3, "Err(ScaleIn)"),
             (&from_five, &healthy, 4, "Err(ScaleIn)"),
             (&from_five, &healthy, 7, "Ok(())"),

@@ -226,21 +226,26 @@ def check_handoff() -> None:
     write_pod_kubeconfig()
     start_pod(0, token)
     start_with_backlog()()
-    assert queued("192.0.2.10") == 0, "a restart moved the backlog"
+    expect("a stop by the kubelet moves the backlog to the other pod", lambda: queued("192.0.2.10") == 7)
+
+    # Without a kubelet, a deleted pod would disappear before its hook runs.
+    run("kubectl -n tier patch pod/corten-1 -p", json.dumps({"metadata": {"finalizers": ["example.com/test"]}}))
+    terminate = start_with_backlog()
+    run("kubectl -n tier delete pod/corten-1 --wait=false")
+    terminate()
+    assert queued("192.0.2.10") == 7, "a restart moved the backlog"
     print("ok: a restart keeps the backlog")
 
     terminate = start_with_backlog()
     set_disruption("True")
     terminate()
-    expect("an eviction moves the backlog to the other pod", lambda: queued("192.0.2.10") == 14)
+    expect("an eviction moves the backlog to the other pod", lambda: queued("192.0.2.10") == 21)
 
     set_disruption("False")
     terminate = start_with_backlog()
-    # Without a kubelet, a deleted pod would disappear before its hook runs.
-    run("kubectl -n tier patch pod/corten-1 -p", json.dumps({"metadata": {"finalizers": ["example.com/test"]}}))
     run("kubectl -n tier scale statefulset/corten --replicas=1")
     terminate()
-    expect("a scale-in moves the backlog to the other pod", lambda: queued("192.0.2.10") == 21)
+    expect("a scale-in moves the backlog to the other pod", lambda: queued("192.0.2.10") == 28)
 
 
 def main() -> None:

@@ -123,7 +123,8 @@ async fn pod_keeps_its_logs_only_if_it_restarts() {
         api.set(stateful_sets, "corten", Some(stateful_set));
         if replicas.is_some() {
             let conditions = json!([{"type": condition, "status": "True"}]);
-            let pod = json!({"metadata": {}, "status": {"conditions": conditions}});
+            let metadata = json!({"deletionTimestamp": "2027-01-01T00:00:00Z"});
+            let pod = json!({"metadata": metadata, "status": {"conditions": conditions}});
             api.set("/api/v1/namespaces/shop/pods", "corten-1", Some(pod));
         }
         let kubeconfig = tempfile::NamedTempFile::new().unwrap();
