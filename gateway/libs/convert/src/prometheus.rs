@@ -151,7 +151,7 @@ const ENDPOINT: &[FieldMapping] = &[
             number("max_shards").default("50"),
             number("min_shards").default("1"),
             number("max_samples_per_send").default("2000"),
-            duration("batch_send_deadline").default("5s"),
+            duration("batch_send_deadline").required(),
             duration("min_backoff").default("30ms"),
             duration("max_backoff").default("5s"),
             boolean("retry_on_http_429").default("true"),

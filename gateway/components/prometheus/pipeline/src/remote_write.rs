@@ -172,9 +172,10 @@ impl EndpointQueue {
         let settings = DeliverySettings {
             queue: Some(delivery::QueueSettings {
                 accepts_out_of_order: endpoint.accepts_out_of_order,
-                ..endpoint
-                    .queue_config
-                    .queue(wal.and_then(|wal| wal.max_keepalive_time))
+                ..endpoint.queue_config.queue(
+                    wal.and_then(|wal| wal.max_keepalive_time),
+                    ctx.services().cluster().is_clustered(),
+                )
             }),
             retry: endpoint.queue_config.retry(),
             codec: match endpoint.protobuf_message.version() {

@@ -124,9 +124,9 @@ pub struct EndpointBlock {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueueConfig {
-    /// How long a request waits for more samples.
-    #[attr(default = "5s")]
-    pub(super) batch_send_deadline: Duration,
+    /// How long a request waits for more samples. The default is `"5s"`, or `"250ms"` in a cluster.
+    #[attr]
+    pub(super) batch_send_deadline: Option<Duration>,
     /// Number of samples buffered in memory per shard.
     #[attr(
         default = 10000,
@@ -395,6 +395,12 @@ impl EndpointBlock {
     }
 }
 
+/// Alloy's default.
+const SEND_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Other members overtake the samples that a crash leaves unsent, and the backend then rejects them.
+const CLUSTER_SEND_DEADLINE: Duration = Duration::from_millis(250);
+
 impl QueueConfig {
     fn check(&self) -> Result<(), ArgumentError> {
         let positive = [
@@ -432,8 +438,13 @@ impl QueueConfig {
     }
 
     /// The queue and batch settings.
-    pub(super) fn queue(&self, age_max: Option<Duration>) -> QueueSettings {
-        let wait = self.batch_send_deadline.as_millis();
+    pub(super) fn queue(&self, age_max: Option<Duration>, is_clustered: bool) -> QueueSettings {
+        let default = if is_clustered {
+            CLUSTER_SEND_DEADLINE
+        } else {
+            SEND_DEADLINE
+        };
+        let wait = self.batch_send_deadline.unwrap_or(default).as_millis();
         QueueSettings {
             size: QueueSize::Unbounded,
             consumers: usize::try_from(self.max_shards).unwrap_or(usize::MAX),
@@ -508,6 +519,21 @@ mod tests {
 
     fn decode_endpoint(text: &str) -> Result<EndpointBlock, String> {
         decode(&format!("url = \"http://mimir/push\"\n{text}"))
+    }
+
+    #[test]
+    fn unset_send_deadline_is_short_in_a_cluster() {
+        let explicit = "queue_config { batch_send_deadline = \"5s\" }";
+        for (text, is_clustered, expected) in [
+            ("", false, 5000),
+            ("", true, 250),
+            ("queue_config { max_shards = 2 }", true, 250),
+            (explicit, true, 5000),
+        ] {
+            let config = decode_endpoint(text).unwrap().queue_config;
+            let merging = config.queue(None, is_clustered).merging.unwrap();
+            assert_eq!(merging.wait_milliseconds, expected, "{text}");
+        }
     }
 
     #[test]
