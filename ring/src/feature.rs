@@ -9,7 +9,7 @@ pub enum Feature {
     /// Receivers and tail samplers without a `clustering` block route their data.
     DefaultRouting,
     /// The key of a scrape target does not depend on its component's name.
-    InstanceKeys,
+    UrlKeys,
 }
 
 /// A set of features.
@@ -17,13 +17,13 @@ pub type Features = BTreeSet<Feature>;
 
 impl Feature {
     /// The features of this version.
-    pub const ALL: [Self; 2] = [Self::DefaultRouting, Self::InstanceKeys];
+    pub const ALL: [Self; 2] = [Self::DefaultRouting, Self::UrlKeys];
 
     /// The name in gossip and in the ring's fingerprint.
     pub fn name(self) -> &'static str {
         match self {
             Self::DefaultRouting => "default-routing",
-            Self::InstanceKeys => "instance-keys",
+            Self::UrlKeys => "url-keys",
         }
     }
 }

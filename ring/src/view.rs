@@ -428,7 +428,7 @@ mod tests {
     fn feature_applies_only_while_every_member_announces_it() {
         let supported = |state, announced: Option<&str>| {
             let mut nodes = [test_node("a", 1, State::Active), test_node("b", 1, state)];
-            nodes[0].1.set(FEATURES, "default-routing instance-keys");
+            nodes[0].1.set(FEATURES, "default-routing url-keys");
             nodes[1].1.set(VERSION, "1");
             if let Some(names) = announced {
                 nodes[1].1.set(FEATURES, names);
@@ -439,7 +439,7 @@ mod tests {
         for state in [State::Joining, State::Active, State::Leaving] {
             assert_eq!(supported(state, None), [false, false]);
             assert_eq!(supported(state, Some("default-routing")), [true, false]);
-            let newer = "default-routing instance-keys unknown";
+            let newer = "default-routing url-keys unknown";
             assert_eq!(supported(state, Some(newer)), [true, true]);
         }
     }

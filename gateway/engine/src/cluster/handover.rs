@@ -79,7 +79,7 @@ pub(super) struct Handovers {
     /// Any update refreshes the report of the backlogs.
     pub(super) is_handing_off: watch::Receiver<bool>,
     /// Updated when a change of its zone moves a target to this node.
-    pub(super) zone_moves: watch::Receiver<()>,
+    pub(super) target_moves: watch::Receiver<()>,
 }
 
 struct HandoverTask {
@@ -219,7 +219,7 @@ impl HandoverTask {
             tokio::select! {
                 biased;
                 Ok(()) = self.node.owners.changed() => {}
-                Ok(()) = self.node.zone_moves.changed() => self.record_zone_move(),
+                Ok(()) = self.node.target_moves.changed() => self.record_target_move(),
                 Ok(()) = views.changed() => {}
                 Ok(()) = backlogs.changed() => {}
                 () = self.node.stopped.cancelled(), if !is_stopped => {}
@@ -309,7 +309,7 @@ impl HandoverTask {
 
     /// Starts an epoch in which all keys count as moved, as after a ring without this node. The ring
     /// is the same, so routing continues, and the other members only follow the epoch.
-    fn record_zone_move(&mut self) {
+    fn record_target_move(&mut self) {
         self.skipped_rings.push(Ring::new(Vec::new()));
         self.begin();
     }
@@ -462,7 +462,8 @@ impl HandoverTask {
         self.report.set_awaited_names(self.peers.absent_names());
         self.report.replaced = self.peers.replaced_epochs();
         self.report.absent_logs = self.peers.absent_logs();
-        self.report.set_log_heads(&scan.logs);
+        let absent = self.peers.absent_log_heads();
+        self.report.set_log_heads(&scan.logs, absent);
     }
 }
 

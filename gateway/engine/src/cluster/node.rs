@@ -116,7 +116,7 @@ struct RunningNode {
     stall_gate: StallGate,
     _forget_handler: HandlerGuard,
     is_handing_off: watch::Sender<bool>,
-    zone_moves: watch::Sender<()>,
+    target_moves: watch::Sender<()>,
     /// Cancelled when the node's components have stopped.
     stopped: CancellationToken,
     /// Aborted when the last handle is dropped.
@@ -481,9 +481,9 @@ impl ClusterNode {
 
     /// Reports that a change of its zone has moved a target to this node. The ring cannot show that,
     /// so all of this node's new samples wait for the other members' current backlogs.
-    pub fn record_zone_move(&self) {
+    pub fn record_target_move(&self) {
         if let Some(node) = &self.node {
-            node.zone_moves.send_replace(());
+            node.target_moves.send_replace(());
         }
     }
 

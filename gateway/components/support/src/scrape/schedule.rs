@@ -294,7 +294,7 @@ impl<W: Scraper> ScrapeLoops<W> {
             .set(targets, |hash| self.wanted.contains_key(hash));
         let gone = self.reconcile().await;
         if rezoned.iter().any(|hash| self.wanted[hash].is_owned) {
-            self.ctx.services().cluster().record_zone_move();
+            self.ctx.services().cluster().record_target_move();
         }
         gone
     }

@@ -65,7 +65,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
         schedule: watch::Sender::default(),
         stopped: CancellationToken::new(),
         is_handing_off: watch::channel(false).1,
-        zone_moves: watch::channel(()).1,
+        target_moves: watch::channel(()).1,
     };
     let (stalls, _gate) = StallDetector::with_gate();
     let task = handovers.restore(SavedEpoch::default(), stalls).await;
@@ -103,7 +103,7 @@ struct HandoverFixture {
     roster: Arc<Mutex<Roster>>,
     owners: watch::Sender<Arc<OwnershipSnapshot>>,
     schedule: watch::Sender<DeliverySchedule>,
-    zone_moves: watch::Sender<()>,
+    target_moves: watch::Sender<()>,
     _directory: tempfile::TempDir,
 }
 
@@ -126,7 +126,7 @@ impl HandoverFixture {
         let roster = new_roster(&cluster);
         let owners = watch::Sender::new(snapshot("ab"));
         let schedule = watch::Sender::default();
-        let zone_moves = watch::Sender::new(());
+        let target_moves = watch::Sender::new(());
         let handovers = Handovers {
             roster: roster.clone(),
             cluster,
@@ -138,7 +138,7 @@ impl HandoverFixture {
             schedule: schedule.clone(),
             stopped: CancellationToken::new(),
             is_handing_off: watch::channel(false).1,
-            zone_moves: zone_moves.subscribe(),
+            target_moves: target_moves.subscribe(),
         };
         let (stalls, _) = StallDetector::with_gate();
         tokio::spawn(handovers.restore(saved, stalls).await);
@@ -150,7 +150,7 @@ impl HandoverFixture {
             roster,
             owners,
             schedule,
-            zone_moves,
+            target_moves,
             _directory: directory,
         }
     }
@@ -198,7 +198,7 @@ async fn keys_count_as_moved_as_soon_as_a_target_changes_its_zone() {
     let node = HandoverFixture::start().await;
     publish_report(&node.peer, "ab", "epoch=1 next=1").await;
     let before = node.schedule.borrow().epoch;
-    node.zone_moves.send_replace(());
+    node.target_moves.send_replace(());
     sleep(LEASE_INTERVAL).await;
     assert!(node.owned_since() > before);
 }
@@ -385,4 +385,28 @@ async fn node_learns_from_a_peer_whether_an_absent_member_has_left_logs() {
 
     publish_report(&node.peer, "ab", &format!("{words} await_logs=9")).await;
     assert_eq!(node.awaited_logs(QueueScopes::ALL), [(9, "c".to_owned())]);
+
+    let words = format!("{words} await_logs=9 absent_logs={writer:x};9,7,0;a,8,0");
+    publish_report(&node.peer, "ab", &words).await;
+    assert_eq!(node.awaited_logs(QueueScopes::ALL), []);
+    assert_eq!(node.awaited_logs(7), [(9, "c".to_owned())]);
+    assert_eq!(node.awaited_logs(8), [(10, "c".to_owned())]);
+}
+
+/// A 0.3.0 member reads only `await_logs`.
+#[tokio::test(start_paused = true)]
+async fn report_relays_the_logs_of_a_crashed_member_with_their_scopes() {
+    let node = HandoverFixture::start().await;
+    let words = "epoch=1 next=1 logs=2,5,0,7,0 logs=3,0,1,8,9";
+    publish_report(&node.peer, "ab", words).await;
+    node.peer.stop().await;
+    sleep(4 * ring::SILENCE_MAX).await;
+
+    let observer = join_cluster("c", 3, &node.transport).await;
+    sleep(AGREEMENT_TIMEOUT).await;
+    let view = observer.views().borrow().clone();
+    let (_, report, _) = view.handovers().find(|(name, ..)| *name == "a").unwrap();
+    let writer = OrderStamp::writer_id("b");
+    let expected = format!(" await_logs=2 absent_logs={writer:x};2,7,0;3,8,9 ");
+    assert!(report.contains(&expected), "{report}");
 }

@@ -186,7 +186,7 @@ impl ClusterNode {
         let (schedule_sender, schedule) = watch::channel(Default::default());
         let stopped = CancellationToken::new();
         let is_handing_off = watch::Sender::new(false);
-        let zone_moves = watch::Sender::new(());
+        let target_moves = watch::Sender::new(());
         let handovers = Handovers {
             cluster: cluster.clone(),
             wal,
@@ -198,7 +198,7 @@ impl ClusterNode {
             schedule: schedule_sender,
             stopped: stopped.clone(),
             is_handing_off: is_handing_off.subscribe(),
-            zone_moves: zone_moves.subscribe(),
+            target_moves: target_moves.subscribe(),
         };
         let (stalls, stall_gate) = StallDetector::with_gate();
         tasks.spawn(handovers.restore(saved, stalls).await);
@@ -227,7 +227,7 @@ impl ClusterNode {
             stall_gate,
             _forget_handler: self.register_handler(FORGET_HANDLER, Arc::new(ForgetHandler(roster))),
             is_handing_off,
-            zone_moves,
+            target_moves,
             stopped,
             tasks: tokio::sync::Mutex::new(tasks),
         }));
