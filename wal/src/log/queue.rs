@@ -412,6 +412,12 @@ impl Queue {
         queue.map_or(Position::default(), |queue| Position(queue.dispatched))
     }
 
+    /// The end of the last [persisted watermark](crate::Reader::persist_watermark). Unlike
+    /// [`Queue::handed_out`], it omits records that were read and never prepared for sending.
+    pub fn read_watermark(&self) -> Position {
+        Position(self.shared.read_watermark.get(self.id))
+    }
+
     /// Records that nothing from `position` on has reached the destination although it was handed
     /// out, for example because the connection was refused. This lowers [`Queue::handed_out`], also
     /// across a restart. Does nothing while the queue has a reader.

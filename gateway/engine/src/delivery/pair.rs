@@ -72,6 +72,8 @@ pub(super) struct QueuePair {
     catch_up: CatchUp,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
+    /// Of those records, only the ones before this position were sent.
+    pub(super) sent_at_open: wal::Position,
     pub(super) charge: QueueCharge,
     state: Mutex<PairState>,
     pub(super) parked: ParkedQueues,
@@ -192,6 +194,7 @@ impl QueuePair {
             meter: settings.and_then(CapacityMeter::new),
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             end_at_open: first.end(),
+            sent_at_open: first.read_watermark(),
             charge,
             state: Mutex::new(PairState {
                 first,

@@ -23,8 +23,8 @@ use crate::delivery::{
     dead_letter::sanitize_message,
 };
 
-/// The dead letter reason of items that the backend rejected as duplicates or out of order after an
-/// earlier attempt may have stored them.
+/// The dead letter reason of items that the backend rejected as duplicates or out of order because
+/// an earlier attempt has stored them.
 const REPLAYED: &str = "replayed";
 
 impl RequestSender {
@@ -203,8 +203,8 @@ impl RequestSender {
         is_explained
     }
 
-    /// A retry that is rejected for its timestamps is a duplicate, unless it has waited long enough
-    /// for another writer to overtake it.
+    /// A retry that is rejected for its timestamps is a duplicate, unless another writer may have
+    /// overtaken it.
     fn dead_letter_reason(
         &self,
         rejection: &Rejection,
@@ -213,7 +213,7 @@ impl RequestSender {
     ) -> &'static str {
         let is_duplicate = rejection.cause.is_timestamp()
             && sub.state == SendState::MaybeStored
-            && !self.may_be_overtaken(request.first_position());
+            && !self.may_be_overtaken(request);
         if is_duplicate {
             REPLAYED
         } else {
@@ -221,11 +221,17 @@ impl RequestSender {
         }
     }
 
-    fn may_be_overtaken(&self, record: wal::Position) -> bool {
+    fn may_be_overtaken(&self, request: &MergedRequest) -> bool {
+        let record = request.first_position();
         let location = self.slot.location;
+        let pair = &self.slot.pair;
         // A clean stop waits for responses, so the requests that it leaves behind did not succeed.
-        let was_left = record < self.slot.pair.end_at_open && !self.wal.predates_crash(record);
+        let was_in_flight = self.wal.predates_crash(record) && request.last() < pair.sent_at_open;
+        let was_left = record < pair.end_at_open && !was_in_flight;
+        // Other members take over a node's series as soon as it crashes, stalls or is cut off.
+        let is_clustered = request.first().stamp.writer != 0;
         was_left
+            || is_clustered
             || location.is_inherited()
             || location.is_bypassed()
             || self.health.waited_through_outage(record)
