@@ -6,6 +6,7 @@
 //! ring (gossip) -> View -> ClusterNode (admission, metrics, logs) -> Owners -> components
 //! ```
 
+mod absence;
 mod admission;
 mod audit;
 mod balance;

@@ -118,7 +118,7 @@ pub struct ClusterOptions {
     /// How long series that moved to this node, and new log lines, wait for the backlog of a member
     /// that has crashed, has stopped or makes no progress, and how long a node in a minority refuses
     /// pushed metrics. 0s disables both. Default: 30s for an absent member without a backlog while the
-    /// backend works, and 2m otherwise
+    /// backend works, 5m for a minority without evidence that the others are gone, and 2m otherwise
     #[arg(long = "cluster.order-timeout", value_name = "DURATION", value_parser = duration)]
     pub order_timeout: Option<Duration>,
 

@@ -18,6 +18,9 @@ const ALONE_INTERVAL: Duration = Duration::from_secs(2);
 /// and without quorum, when the other members may have new addresses.
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How often the joiner checks which interval applies.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long the startup phase lasts.
 const STARTUP_PERIOD: Duration = Duration::from_secs(120);
 
@@ -56,8 +59,8 @@ pub(super) struct ClusterJoiner {
 }
 
 impl ClusterJoiner {
-    /// Resolves the join addresses and picks a random subset of the other nodes'.
-    pub(super) async fn pick(&self) -> (Vec<SocketAddr>, JoinListing) {
+    /// Resolves the join addresses, and returns those of the other nodes.
+    pub(super) async fn resolve(&self) -> (Vec<SocketAddr>, JoinListing) {
         let (mut found, errors) = self.seeds.resolve().await;
         let listing = self.summarize(&found, errors.len());
         for fault in errors {
@@ -66,14 +69,18 @@ impl ClusterJoiner {
 
         // Responses from this node itself would hide that its peers send none.
         found.retain(|address| !self.is_own(*address));
-        let picked = match self.peers_max {
-            0 => found,
+        (found, listing)
+    }
+
+    /// Picks the addresses to contact in one round.
+    pub(super) fn pick(&self, found: &[SocketAddr]) -> Vec<SocketAddr> {
+        match self.peers_max {
+            0 => found.to_vec(),
             some => found
                 .choose_multiple(&mut rand::rng(), some)
                 .copied()
                 .collect(),
-        };
-        (picked, listing)
+        }
     }
 
     fn summarize(&self, found: &[SocketAddr], failed_lookups: usize) -> JoinListing {
@@ -112,7 +119,10 @@ impl ClusterJoiner {
             return std::future::pending().await;
         }
         let start = Instant::now();
+        let mut last_round = start;
         loop {
+            // The interval shortens as soon as members fail.
+            tokio::time::sleep(CHECK_INTERVAL.min(self.interval)).await;
             let quorum = node.roster.lock().quorum();
             let pause = if node.view().members().count() < 2 {
                 ALONE_INTERVAL
@@ -121,11 +131,14 @@ impl ClusterJoiner {
             } else {
                 self.interval
             };
-            tokio::time::sleep(pause.min(self.interval)).await;
+            if last_round.elapsed() < pause.min(self.interval) {
+                continue;
+            }
 
-            let (addresses, listing) = self.pick().await;
-            node.roster.lock().listing = listing;
-            for address in addresses {
+            let (addresses, listing) = self.resolve().await;
+            last_round = Instant::now();
+            node.roster.lock().record_listing(listing, &addresses);
+            for address in self.pick(&addresses) {
                 node.cluster.greet(address);
             }
         }
@@ -153,8 +166,8 @@ mod tests {
                 peers_max: 1,
                 interval: ALONE_INTERVAL,
             };
-            let (picked, listing) = joiner.pick().await;
-            assert!(!picked.contains(&joiner.advertise));
+            let (found, listing) = joiner.resolve().await;
+            assert!(!joiner.pick(&found).contains(&joiner.advertise));
             assert_eq!(listing.is_only_self(), expected, "{addresses}");
         }
     }

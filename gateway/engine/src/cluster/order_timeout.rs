@@ -27,6 +27,9 @@ pub struct OrderTimeout {
     pub short: Duration,
     /// Applies otherwise, and to a running member that makes no progress.
     pub long: Duration,
+    /// How long a minority refuses pushed metrics without evidence that the other members are gone.
+    /// They are then probably running, and reachable for its clients.
+    pub partition: Duration,
 }
 
 impl OrderTimeout {
@@ -34,13 +37,15 @@ impl OrderTimeout {
     pub const DEFAULT: Self = Self {
         short: Duration::from_secs(30),
         long: Duration::from_secs(120),
+        partition: Duration::from_secs(300),
     };
 
-    /// The same timeout with and without a backlog.
+    /// The same timeout in every situation.
     pub const fn fixed(timeout: Duration) -> Self {
         Self {
             short: timeout,
             long: timeout,
+            partition: timeout,
         }
     }
 }
@@ -68,7 +73,7 @@ impl OrderWait {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        let OrderTimeout { short, long } = self.timeout;
+        let OrderTimeout { short, long, .. } = self.timeout;
         self.since.elapsed() < if self.is_long { long } else { short }
     }
 }

@@ -2,14 +2,22 @@
 //!
 //! `docs/contributing/membership.md` gives the reasons for these rules.
 
-use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use ring::{MEMBERS_MAX, State, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    JoinListing, OrderStamp, OrderTimeout, order_timeout::OrderWait, withdrawal::is_withdrawn,
+    JoinListing, OrderStamp, OrderTimeout,
+    absence::{AbsenceEvidence, MemberAddress},
+    order_timeout::OrderWait,
+    withdrawal::is_withdrawn,
 };
 
 /// How long a failed member is listed, as a reminder of the data on its disk.
@@ -67,6 +75,7 @@ pub(super) struct SavedRoster {
     pub(super) voters: Vec<String>,
     /// The members that left within the order timeout.
     pub(super) left: Vec<String>,
+    pub(super) addresses: BTreeMap<String, MemberAddress>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,6 +94,7 @@ struct RosterEntry {
     role: MemberRole,
     /// The process that this node last saw, or `None` if the name is from disk.
     generation: Option<u64>,
+    address: Option<MemberAddress>,
     is_in_contact: bool,
     absent_since: Option<Instant>,
 }
@@ -104,12 +114,15 @@ impl RosterEntry {
 #[derive(Debug)]
 pub(super) struct Roster {
     order_timeout: OrderTimeout,
-    pub(super) listing: JoinListing,
+    listing: JoinListing,
+    evidence: AbsenceEvidence,
     members: BTreeMap<String, RosterEntry>,
     /// Until this node has joined, the best quorum of its peers.
     borrowed_quorum: Option<Quorum>,
     /// The minority from which this node has not rejoined.
     minority: Option<OrderWait>,
+    /// Whether there is evidence that all voters outside that minority are gone.
+    are_others_gone: bool,
     /// When this node last rejoined from a minority.
     rejoined_at: Option<Instant>,
     /// Whether any member may have a backlog, for which one side of a partition would wait longer.
@@ -140,10 +153,12 @@ impl Roster {
             .chain(left)
             .filter(|(name, _)| name != view.me())
             .map(|(name, role)| {
+                let address = saved.addresses.get(&name).copied();
                 (
                     name,
                     RosterEntry {
                         role,
+                        address,
                         ..RosterEntry::default()
                     },
                 )
@@ -152,10 +167,12 @@ impl Roster {
         let mut roster = Self {
             order_timeout,
             listing,
+            evidence: AbsenceEvidence::default(),
             members: members.collect(),
             borrowed_quorum: (!saved.has_joined && !listing.is_only_self())
                 .then_some(Quorum::Unjoined),
             minority: None,
+            are_others_gone: false,
             rejoined_at: None,
             may_have_backlog: true,
             is_rejoining: false,
@@ -178,9 +195,30 @@ impl Roster {
         self.is_rejoining
     }
 
-    /// Whether a majority may be holding samples back for this node.
+    /// Whether a majority may be accepting samples, or holding them back for this node.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.minority.is_some_and(|wait| wait.is_running())
+        self.minority.is_some_and(|wait| {
+            wait.is_running()
+                || !self.are_others_gone && wait.since.elapsed() < self.order_timeout.partition
+        })
+    }
+
+    /// Records what the join addresses resolve to.
+    pub(super) fn record_listing(&mut self, listing: JoinListing, addresses: &[SocketAddr]) {
+        self.listing = listing;
+        self.evidence.listed =
+            (listing.failed_lookups == 0).then(|| addresses.iter().copied().collect());
+    }
+
+    /// The peer ports of the unreachable voters, while this node is in a minority.
+    pub(super) fn ports_to_probe(&self) -> Vec<SocketAddr> {
+        let addresses = self.unreachable_addresses().flatten();
+        let ports = addresses.filter_map(|address| address.peer);
+        ports.filter(|_| self.minority.is_some()).collect()
+    }
+
+    pub(super) fn record_closed_ports(&mut self, ports: BTreeSet<SocketAddr>) {
+        self.evidence.closed_ports = ports;
     }
 
     /// A minority that outlasts the long timeout does not count, because it may be all that is left.
@@ -272,6 +310,11 @@ impl Roster {
             left: self.names(|entry| {
                 matches!(entry.role, MemberRole::Left | MemberRole::MayHaveRestarted)
             }),
+            addresses: self
+                .members
+                .iter()
+                .filter_map(|(name, entry)| Some((name.clone(), entry.address?)))
+                .collect(),
         }
     }
 
@@ -327,6 +370,7 @@ impl Roster {
             *entry = RosterEntry {
                 role,
                 generation: Some(member.generation),
+                address: Some(self.evidence.locate(member, entry.address)),
                 is_in_contact,
                 absent_since: None,
             };
@@ -398,6 +442,12 @@ impl Roster {
         if self.quorum() == Quorum::Minority {
             self.minority
                 .get_or_insert_with(|| OrderWait::start(self.order_timeout, self.may_have_backlog));
+            let addresses: Vec<_> = self.unreachable_addresses().collect();
+            // A new node shares the quorum of its peers, and does not know whom they miss.
+            self.are_others_gone = !addresses.is_empty()
+                && addresses
+                    .iter()
+                    .all(|address| address.is_some_and(|it| self.evidence.is_gone(it)));
         } else if !self.is_rejoining && self.minority.take().is_some() {
             self.rejoined_at = Some(Instant::now());
         }
@@ -413,6 +463,11 @@ impl Roster {
             .iter()
             .filter(|(_, entry)| entry.votes() && !entry.is_in_contact)
             .map(|(name, _)| name.as_str())
+    }
+
+    fn unreachable_addresses(&self) -> impl Iterator<Item = Option<MemberAddress>> {
+        self.unreachable_voters()
+            .map(|name| self.members[name].address)
     }
 
     fn names(&self, is_selected: impl Fn(&RosterEntry) -> bool) -> Vec<String> {

@@ -33,7 +33,7 @@ impl SavedEpoch {
         self.roster.clone().unwrap_or_else(|| SavedRoster {
             has_joined: self.epoch > 0,
             voters: self.members.clone(),
-            left: Vec::new(),
+            ..SavedRoster::default()
         })
     }
 

@@ -243,27 +243,36 @@ async fn keys_count_as_moved_once_a_peer_reports_having_replaced_this_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up() {
+async fn wait_and_refusal_are_short_only_if_the_members_were_caught_up_and_are_gone() {
     const BEHIND: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0";
     const CAUGHT_UP: &str = "epoch=1 next=1 head=1,1,0,0,0,0,0 caught_up=1";
 
-    for (words, outage, expected) in [
-        (CAUGHT_UP, 0..0, 30),
-        (CAUGHT_UP, 15..17, 30),
-        (CAUGHT_UP, 50..70, 30),
-        (CAUGHT_UP, 15..25, 120),
-        (BEHIND, 0..0, 120),
+    let others = [2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    for (words, outage, still_listed, expected, expected_refusal) in [
+        (CAUGHT_UP, 0..0, 0, 30, 30),
+        (CAUGHT_UP, 15..17, 0, 30, 30),
+        (CAUGHT_UP, 50..70, 0, 30, 30),
+        (CAUGHT_UP, 15..25, 0, 120, 120),
+        (BEHIND, 0..0, 0, 120, 120),
+        (CAUGHT_UP, 0..0, 1, 30, 300),
+        (BEHIND, 0..0, 2, 120, 300),
     ] {
         let node = HandoverFixture::start().await;
+        let list = |addresses: &[SocketAddr]| {
+            let mut roster = node.roster.lock();
+            roster.record_listing(JoinListing::ONLY_SELF, addresses);
+        };
+        list(&others);
         let third = join_cluster("c", 3, &node.transport).await;
         third.set_state(State::Active).await;
         publish_report(&third, "ab", words).await;
         publish_report(&node.peer, "ab", words).await;
         tokio::join!(node.peer.stop(), third.stop());
+        list(&others[..still_listed]);
 
         let failing = node.schedule.borrow().failing_queues.clone();
         let (mut waited, mut refused, mut discarded) = (0, 0, 0);
-        for second in 0..140 {
+        for second in 0..320 {
             if outage.contains(&second) {
                 failing.insert("queue");
             } else {
@@ -280,7 +289,7 @@ async fn wait_and_refusal_are_short_only_if_the_crashed_members_were_caught_up()
             "{words}, {outage:?}: {waited}"
         );
         assert!(
-            refused.abs_diff(expected) <= 1,
+            refused.abs_diff(expected_refusal) <= 1,
             "{words}, {outage:?}: {refused}"
         );
         assert!(discarded.abs_diff(120) <= 1, "{discarded}");

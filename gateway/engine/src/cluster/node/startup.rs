@@ -25,6 +25,7 @@ use crate::{
     boxed,
     cluster::{
         ClusterKeys, NodeEnvironment, OrderStamp, Workload,
+        absence::probe_peer_ports,
         admission::ClusterAdmission,
         balance,
         events::MembershipEvents,
@@ -70,7 +71,7 @@ impl ClusterNode {
             peers_max: options.join_peers_max,
             interval: options.rejoin_interval,
         };
-        let (seeds, join_listing) = joiner.pick().await;
+        let (seeds, join_listing) = joiner.resolve().await;
         let identity = Arc::new(NodeIdentity::generate()?);
         let listener = listeners
             .open(&options.peer_listen)
@@ -83,7 +84,7 @@ impl ClusterNode {
             name: options.name,
             listen: options.listen,
             advertise: Some(options.advertise),
-            join: seeds,
+            join: joiner.pick(&seeds),
             peer: Some(options.peer_advertise),
             certificate: Some(identity.fingerprint().0),
             // A 0.3.0 node makes handoff offers, and lists the applied rules, only if this starts
@@ -133,8 +134,11 @@ impl ClusterNode {
         };
         let node = node.start(environment, metrics).await;
         if let Some(running) = &node.node {
-            let rejoin = joiner.run(running.shared.clone());
-            running.tasks.lock().await.spawn(rejoin);
+            let shared = &running.shared;
+            shared.roster.lock().record_listing(join_listing, &seeds);
+            let mut tasks = running.tasks.lock().await;
+            tasks.spawn(joiner.run(shared.clone()));
+            tasks.spawn(probe_peer_ports(shared.roster.clone()));
         }
         Ok(node)
     }
