@@ -15,6 +15,10 @@ const REPORT_BYTES_MAX: usize = 4096;
 /// The length of a log head in a report. Either its epoch or its time of acceptance is 0.
 const LOG_HEAD_BYTES_MAX: usize = " logs=ffffffff,fffffffffff,0,ffffffff,ffffffff".len();
 
+/// The space that the backlogs of absent members leave for a node's own, which can be combined by
+/// destination.
+const OWN_LOG_HEADS_BYTES_MIN: usize = 10 * LOG_HEAD_BYTES_MAX;
+
 /// The state of one node. As text: `RING - NAME=VALUE...`, in hexadecimal, with `-` for no ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HandoverReport {
@@ -30,6 +34,9 @@ pub(super) struct HandoverReport {
     pub(super) log_heads: Vec<LogHead>,
     /// The oldest line in the backlogs of the absent members that it awaits, in Unix seconds.
     pub(super) absent_logs: Option<u32>,
+    /// Those backlogs by writer ID, without epochs and times of acceptance. `absent_logs` stands for
+    /// the backlogs of a member that has no entry.
+    pub(super) absent_log_heads: BTreeMap<u32, Vec<LogHead>>,
     /// The lowest epoch of each absent member that it awaits, by writer ID. It is `u64::MAX` if only
     /// the member's logs are awaited.
     pub(super) awaited: BTreeMap<u32, u64>,
@@ -66,9 +73,18 @@ impl HandoverReport {
         names.find(|name| OrderStamp::writer_id(name) == writer)
     }
 
-    /// Describes the backlogs of logs in the space that the rest of the report leaves.
-    pub(super) fn set_log_heads(&mut self, backlogs: &LogBacklogs) {
+    /// Describes this node's backlogs of logs, and those of `absent` members, in the space that the rest
+    /// of the report leaves.
+    pub(super) fn set_log_heads(
+        &mut self,
+        backlogs: &LogBacklogs,
+        absent: BTreeMap<u32, Vec<LogHead>>,
+    ) {
         self.log_heads.clear();
+        self.absent_log_heads = absent;
+        if self.to_string().len() + OWN_LOG_HEADS_BYTES_MIN > REPORT_BYTES_MAX {
+            self.absent_log_heads.clear();
+        }
         let free_bytes = REPORT_BYTES_MAX.saturating_sub(self.to_string().len());
         self.log_heads = backlogs.summarize(free_bytes / LOG_HEAD_BYTES_MAX);
     }
@@ -86,6 +102,12 @@ impl HandoverReport {
             "head" => self.heads.push(QueueHead::parse(value)?),
             "logs" => self.log_heads.push(LogHead::parse(value)?),
             "await_logs" => self.absent_logs = parse_number(value)?.try_into().ok(),
+            "absent_logs" => {
+                let mut fields = value.split(';');
+                let writer = u32::from_str_radix(fields.next()?, 16).ok()?;
+                let heads = fields.map(parse_absent_head).collect::<Option<_>>()?;
+                self.absent_log_heads.insert(writer, heads);
+            }
             "await" => self.awaited.extend(parse_entry(value.split_once(',')?)),
             "absent" => self.awaited_names.push(value.to_owned()),
             "caught_up" => self.is_caught_up = value == "1",
@@ -102,6 +124,18 @@ impl HandoverReport {
         }
         Some(())
     }
+}
+
+/// Reads `OLDEST_LINE,SCOPE,BLOCK_SCOPE`.
+fn parse_absent_head(text: &str) -> Option<LogHead> {
+    let mut fields = text.split(',');
+    let mut next_field = || u32::from_str_radix(fields.next()?, 16).ok();
+    Some(LogHead {
+        oldest_line: next_field()?,
+        scope: next_field()?,
+        block_scope: next_field()?,
+        ..LogHead::default()
+    })
 }
 
 impl fmt::Display for HandoverReport {
@@ -126,6 +160,16 @@ impl fmt::Display for HandoverReport {
         }
         if let Some(oldest_line) = self.absent_logs {
             write!(formatter, " await_logs={oldest_line:x}")?;
+        }
+        for (writer, heads) in &self.absent_log_heads {
+            write!(formatter, " absent_logs={writer:x}")?;
+            for head in heads {
+                write!(
+                    formatter,
+                    ";{:x},{:x},{:x}",
+                    head.oldest_line, head.scope, head.block_scope
+                )?;
+            }
         }
         for (writer, epoch) in &self.awaited {
             write!(formatter, " await={writer:x},{epoch:x}")?;
@@ -194,6 +238,24 @@ mod tests {
     }
 
     #[test]
+    fn backlogs_of_absent_members_are_relayed_if_they_fit() {
+        let head = LogHead {
+            oldest_line: u32::MAX,
+            scope: u32::MAX - 1,
+            block_scope: u32::MAX - 2,
+            ..LogHead::default()
+        };
+        let one_report = REPORT_BYTES_MAX / LOG_HEAD_BYTES_MAX;
+        for (heads, members) in [(one_report, 2), (2 * one_report, 0)] {
+            let mut report = HandoverReport::default();
+            let absent = [(1, vec![head; heads]), (2, Vec::new())];
+            report.set_log_heads(&LogBacklogs::default(), absent.into());
+            assert_eq!(report.absent_log_heads.len(), members);
+            assert_eq!(report.to_string().parse(), Ok(report));
+        }
+    }
+
+    #[test]
     fn report_of_many_queues_fits_in_gossip_and_covers_each() {
         const EPOCH: u64 = 0xfff_ffff_0000;
         let queues = (0..5000).map(|number| {
@@ -220,6 +282,7 @@ mod tests {
             heads: scan.summarize(),
             log_heads: Vec::new(),
             absent_logs: None,
+            absent_log_heads: BTreeMap::new(),
             awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
             awaited_names: Vec::new(),
             is_caught_up: true,
@@ -261,7 +324,7 @@ mod tests {
         };
         for (mut report, exact_min) in [(report, 0), (without_metrics, 70)] {
             report.absent_logs = Some(u32::MAX);
-            report.set_log_heads(&logs);
+            report.set_log_heads(&logs, BTreeMap::new());
             let text = report.to_string();
             assert!(text.len() <= REPORT_BYTES_MAX, "{}", text.len());
             assert_eq!(text.parse(), Ok(report.clone()));

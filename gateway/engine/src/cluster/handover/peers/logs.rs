@@ -1,6 +1,6 @@
 //! Decides which backlogs of other members this node's logs wait for.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ring::View;
 
@@ -32,21 +32,54 @@ impl PeerReports {
             }
         }
 
-        for (witness, known) in &self.members {
-            let Some(report) = known.running_report() else {
-                continue;
+        self.add_relayed_heads(view, &mut heads);
+        heads
+    }
+
+    /// Adds the backlogs of the absent members that this node knows only through others.
+    fn add_relayed_heads(&self, view: &View, heads: &mut PeerLogHeads) {
+        let members = self.members.iter();
+        let reports = members.filter_map(|(name, known)| Some((name, known.running_report()?)));
+        let is_relayed = |writer: u32| {
+            let mut reports = reports.clone();
+            reports.any(|(_, report)| report.absent_log_heads.contains_key(&writer))
+        };
+
+        for (witness, report) in reports.clone() {
+            let mut insert = |writer: u32, head: LogHead| {
+                let name = report.awaited_name(writer).unwrap_or(witness);
+                heads.insert(head, &name.as_str().into());
             };
+            for (writer, relayed) in &report.absent_log_heads {
+                if self.lacks_report(view, *writer) {
+                    for head in relayed {
+                        insert(*writer, *head);
+                    }
+                }
+            }
+
+            let is_unknown =
+                |writer: &u32| self.lacks_report(view, *writer) && !is_relayed(*writer);
             if let Some(oldest_line) = report.absent_logs
-                && let Some(writer) = report
-                    .awaited
-                    .keys()
-                    .find(|id| self.lacks_report(view, **id))
+                && let Some(writer) = report.awaited.keys().copied().find(is_unknown)
             {
-                let name = report.awaited_name(*writer).unwrap_or(witness);
-                heads.insert(LogHead::of_all_queues(oldest_line), &name.as_str().into());
+                insert(writer, LogHead::of_all_queues(oldest_line));
             }
         }
-        heads
+    }
+
+    /// The value of [`HandoverReport::absent_log_heads`](super::HandoverReport::absent_log_heads).
+    pub(in crate::cluster::handover) fn absent_log_heads(&self) -> BTreeMap<u32, Vec<LogHead>> {
+        let to_relayed = |head: &LogHead| LogHead {
+            accepted: 0,
+            epoch: LogHead::EARLIER_EPOCH,
+            ..*head
+        };
+        let entry = |name: &String| {
+            let heads = self.members[name].report.as_ref()?.log_heads.iter();
+            Some((OrderStamp::writer_id(name), heads.map(to_relayed).collect()))
+        };
+        self.absent_names().filter_map(entry).collect()
     }
 
     /// The value of [`HandoverReport::absent_logs`](super::HandoverReport::absent_logs).
