@@ -19,7 +19,7 @@ pub(crate) const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 /// The first record of a log queue, or a lower bound for several queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogHead {
-    /// The timestamp of the record's oldest line, in Unix seconds.
+    /// The timestamp of the record's [oldest line](crate::batch::log_times::oldest_line), in Unix seconds.
     pub(crate) oldest_line: u32,
     /// Unix milliseconds on the writer's clock. It shows progress even if the lines' timestamps do not.
     pub(crate) accepted: u64,

@@ -93,6 +93,8 @@ struct FirstRecord {
     position: wal::Position,
     oldest_line: u32,
     accepted: u64,
+    /// Whether it is a single line that no other was read with. A later record may change its date.
+    is_only_line: bool,
 }
 
 #[derive(Debug, Default)]
@@ -164,8 +166,10 @@ impl LogScanner {
             let Some(first) = cached.or_else(|| read_first_record(&queue)) else {
                 continue;
             };
-            self.cache
-                .insert(queue.name().to_owned(), (progress, first));
+            if !first.is_only_line {
+                self.cache
+                    .insert(queue.name().to_owned(), (progress, first));
+            }
 
             let head = LogHead {
                 oldest_line: first.oldest_line,
@@ -200,17 +204,33 @@ fn read_first_record(queue: &wal::Queue) -> Option<FirstRecord> {
                 position: queue.first_pending(),
                 oldest_line: u32::try_from(accepted / 1000).ok()?,
                 accepted,
+                is_only_line: false,
             });
         };
         if let Some((position, record)) = records.first() {
+            let following = records.get(1).map(|(_, following)| following);
             return (OrderStamp::read(record).depth == 0).then(|| FirstRecord {
                 position: *position,
-                oldest_line: oldest_line(queue.name(), record),
+                oldest_line: date_backlog(queue.name(), record, following),
                 accepted: unix_milliseconds(record.accepted_at),
+                is_only_line: record.items == 1 && following.is_none(),
             });
         }
         from = next?;
     }
+}
+
+/// The oldest line of a backlog. A single line may have a wrong timestamp, so it counts only as far as
+/// its time in the queue or the following record confirms it.
+///
+/// The result is never older than the first record, or else two backlogs could wait for each other.
+fn date_backlog(queue: &str, first: &wal::Record, following: Option<&wal::Record>) -> u32 {
+    let own = oldest_line(queue, first);
+    let Some(following) = following.filter(|_| first.items == 1) else {
+        return own;
+    };
+    let accepted = u32::try_from(unix_milliseconds(first.accepted_at) / 1000).unwrap_or(u32::MAX);
+    own.max(oldest_line(queue, following).min(accepted))
 }
 
 #[cfg(test)]
@@ -218,6 +238,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::batch::{BatchContext, Codec, OtlpFrame};
 
     /// A record without lines counts as written when it was accepted.
     async fn append(wal: &wal::Wal, name: &str, age_minutes: u64, stamp: OrderStamp) {
@@ -232,6 +253,35 @@ mod tests {
             },
         };
         wal.commit(vec![append]).await.unwrap();
+    }
+
+    #[test]
+    fn single_line_makes_a_backlog_old_only_if_that_is_confirmed() {
+        let line = |written: i64, accepted: u64| {
+            let mut writer = protos::loki::Writer::default();
+            writer.entry(written * 1_000_000_000, "line", std::iter::empty());
+            writer.end_stream("{app=\"a\"}");
+            let payload = Bytes::from(writer.finish().0);
+            let frame = OtlpFrame {
+                codec: Codec::Identity,
+                plain_length: payload.len() as u64,
+                bytes: payload,
+            };
+            wal::Record {
+                accepted_at: SystemTime::UNIX_EPOCH + Duration::from_secs(accepted),
+                ..crate::delivery::record_of_frame(&BatchContext::default(), &frame, 1)
+            }
+        };
+        for (first, following, expected) in [
+            (line(1, 9000), Some(line(9001, 9001)), 9000),
+            (line(1, 9000), Some(line(2, 9001)), 2),
+            (line(1, 1), Some(line(9001, 9001)), 1),
+            (line(1, 9000), None, 1),
+            (line(9000, 9000), Some(line(1, 9001)), 9000),
+        ] {
+            let dated = date_backlog("loki.write.a/logs/", &first, following.as_ref());
+            assert_eq!(dated, expected);
+        }
     }
 
     #[tokio::test]
