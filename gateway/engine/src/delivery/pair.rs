@@ -18,7 +18,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, SystemTime},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
@@ -32,7 +32,8 @@ use super::{
     settings::{CatchUp, QueueSettings},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation},
+    batch::{QueueKey, QueueLocation, log_times::oldest_line},
+    cluster::LOGS_BEHIND_MAX,
     graph::ComponentContext,
     services::QueueCharge,
 };
@@ -70,6 +71,8 @@ pub(super) struct QueuePair {
     /// Sets the size limit, if one is configured.
     pub(super) meter: Option<Arc<CapacityMeter>>,
     catch_up: CatchUp,
+    /// Whether it holds OTLP logs for a backend that may reject lines that are far behind.
+    keeps_log_order: bool,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
     /// Of those records, only the ones before this position were sent.
@@ -126,6 +129,9 @@ impl QueueSlot {
         let pair = self.pair.clone();
         let location = self.location;
         let split = wal::spawn_blocking(move || pair.split(&wal, location)).await;
+        if matches!(split, Ok(Ok(false))) {
+            return;
+        }
         let component = ctx.id();
         let key = &self.pair.key;
         if !ctx
@@ -136,7 +142,7 @@ impl QueueSlot {
             return;
         }
         match split {
-            Ok(Ok(())) => tracing::info!(
+            Ok(Ok(_)) => tracing::info!(
                 %component, signal = %key.signal, tenant = %key.tenant,
                 "sending fresh data first; the backlog is sent in parallel"
             ),
@@ -193,6 +199,8 @@ impl QueuePair {
             evicts: limits.policy == wal::Policy::DropOldest,
             meter: settings.and_then(CapacityMeter::new),
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
+            keeps_log_order: payload_format == PayloadFormat::Otlp(protos::Signal::Logs)
+                && settings.is_some_and(|settings| !settings.accepts_out_of_order),
             end_at_open: first.end(),
             sent_at_open: first.read_watermark(),
             charge,
@@ -399,12 +407,14 @@ impl QueuePair {
         let OvertakePolicy::Before(age_max) = self.payload_format.passing() else {
             return false;
         };
+        let age_max = if self.keeps_log_order {
+            age_max
+        } else {
+            age_max * 3 / 2
+        };
         let state = self.state.lock();
         let other = state.queue(location.other());
-        location == state.current
-            && other
-                .and_then(oldest_age)
-                .is_some_and(|age| age > age_max * 3 / 2)
+        location == state.current && other.and_then(oldest_age).is_some_and(|age| age > age_max)
     }
 
     /// Whether a queue's backlog is old and large enough for fresh data to bypass it.
@@ -432,8 +442,11 @@ impl QueuePair {
         })
     }
 
-    /// Redirects new data to the other queue. Blocks if that queue must be created.
-    fn split(&self, wal: &wal::Wal, location: QueueLocation) -> Result<(), wal::Error> {
+    /// Redirects new data to the other queue, and returns whether it did. Blocks.
+    fn split(&self, wal: &wal::Wal, location: QueueLocation) -> Result<bool, wal::Error> {
+        if self.keeps_log_order && begins_with_old_lines(&self.intake())? {
+            return Ok(false);
+        }
         let mut opened = None;
         if location.other() == QueueLocation::Second && self.state.lock().second.is_none() {
             opened = Some(open_queue(
@@ -451,7 +464,7 @@ impl QueuePair {
             self.opened.push((self.component.clone(), self.key.clone()));
         }
         state.current = location.other();
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -478,6 +491,17 @@ fn open_queue(
     let queue = wal.queue(&key.queue_name(destination, location), limits)?;
     queue.join_pool(wal::Pool::Destination(destination.clone()))?;
     Ok(queue)
+}
+
+/// Whether current lines are far ahead of those at the front of a queue. A client's own backlog is
+/// older than the records that hold it. Blocks.
+fn begins_with_old_lines(queue: &wal::Queue) -> Result<bool, wal::Error> {
+    let (records, _) =
+        queue.peek_with_positions(queue.first_pending(), wal::READ_CHUNK_BYTES_MIN)?;
+    Ok(records.iter().any(|(_, record)| {
+        let written = UNIX_EPOCH + Duration::from_secs(oldest_line(queue.name(), record).into());
+        written.elapsed().is_ok_and(|age| age > LOGS_BEHIND_MAX)
+    }))
 }
 
 /// The age of a queue's oldest record.

@@ -321,6 +321,29 @@ fn newer_data_does_not_make_a_waiting_request_too_old() {
 }
 
 #[test]
+fn logs_that_are_far_apart_are_never_in_flight_together() {
+    clock::run(async {
+        for (times, accepts_out_of_order, in_flight) in [
+            ([1, 1801, 900], false, 3),
+            ([1, 1802, 3603], false, 1),
+            ([3603, 1802, 1], false, 1),
+            ([1, 1802, 3603], true, 3),
+        ] {
+            let mut settings = batching(10, 1);
+            settings.queue.as_mut().unwrap().accepts_out_of_order = accepts_out_of_order;
+            let fixture = DispatchFixture::start(LOGS, settings, &[]);
+            // The consumer is running, so these records are not delayed.
+            fixture.append([(0, 0, 1)]).await;
+            sleep(SECOND).await;
+            fixture.append(times.map(|time| (0, 0, time))).await;
+            let state = fixture.finish().await;
+            assert_eq!(state.in_flight_max, in_flight, "{times:?}");
+            assert_eq!(state.stored.len(), 4);
+        }
+    });
+}
+
+#[test]
 fn interleaved_headers_are_batched_unless_there_is_one_consumer() {
     clock::run(async {
         for format in [LOGS, PayloadFormat::Prometheus, PayloadFormat::Loki] {

@@ -256,10 +256,15 @@ fn new_data_waits_when_order_is_required() {
     clock::run(async {
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         // Either the configuration requires order, or Loki would reject the backlog as too far behind.
-        for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
+        for (settings, age, first) in [
+            (in_order(4), minutes(5), 0),
+            (settings(), minutes(40), 0),
+            // These lines have timestamps, which were old when they arrived.
+            (settings(), minutes(5), 1_000_000_000),
+        ] {
             let backend = ScriptedBackend::with_verdicts([]);
             let mut rig = DeliveryFixture::new(&backend, settings);
-            pile_up(rig.services.wal(), NAME, 0..1100, age).await;
+            pile_up(rig.services.wal(), NAME, first..first + 1100, age).await;
             rig.run();
             until("it flows", || backend.taken().len() > 20).await;
             rig.submit_with(unmerged_context(), "a", logs([9999]), 1)
@@ -281,7 +286,7 @@ fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
         let backend = ScriptedBackend::with_verdicts([]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         let wal = rig.services.wal().clone();
-        pile_up(&wal, NAME, 0..100, Duration::from_secs(50 * 60)).await;
+        pile_up(&wal, NAME, 0..100, Duration::from_secs(31 * 60)).await;
         pile_up(&wal, SECOND, 100..110, Duration::ZERO).await;
         rig.run();
         rig.drained("a").await;

@@ -108,19 +108,22 @@ impl WindowRequest {
         self.has_failed || self.is_held
     }
 
-    /// Whether this data could become too old if newer data passed it. Timestamps are compared only
-    /// if it is delayed, so that a healthy queue forwards requests without decompression.
+    /// Whether this data could become too old if newer data passed it. The timestamps of samples are
+    /// compared only if they are delayed, so that a healthy queue forwards them without decompression.
     pub(super) fn is_outdated_by(
         &mut self,
         newer: &mut OrderKeys,
         consumer: &QueueConsumer,
     ) -> bool {
         let sender = &consumer.sender;
+        if sender.payload_format == PayloadFormat::Otlp(Signal::Logs) {
+            // In both directions, or else a retry could overlap older lines that have passed it.
+            return !consumer.settings.accepts_out_of_order
+                && (newer.is_far_ahead_of(&mut self.keys) || self.keys.is_far_ahead_of(newer));
+        }
         let is_delayed = || self.has_failed || sender.health.was_delayed(self.first);
-        let is_at_risk = match sender.payload_format {
-            PayloadFormat::Otlp(Signal::Logs) => !self.blockers.is_empty() || is_delayed(),
-            format => format.has_series() && (!self.is_in_flight() || is_delayed()),
-        };
+        let is_at_risk =
+            sender.payload_format.has_series() && (!self.is_in_flight() || is_delayed());
         is_at_risk && newer.is_far_ahead_of(&mut self.keys)
     }
 }
