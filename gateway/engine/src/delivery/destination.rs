@@ -48,6 +48,11 @@ pub trait Destination: Send + Sync + 'static {
         false
     }
 
+    /// Whether OTLP logs may go to Loki, which reports the error of only one stream in a request.
+    fn may_be_loki(&self) -> bool {
+        false
+    }
+
     /// The timeout of an attempt. With one, the bytes in flight adapt to the link's throughput.
     fn timeout(&self) -> Option<Duration> {
         None

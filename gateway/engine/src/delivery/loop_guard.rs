@@ -89,6 +89,10 @@ impl Destination for LoopGuard {
         self.inner.takes_parts()
     }
 
+    fn may_be_loki(&self) -> bool {
+        self.inner.may_be_loki()
+    }
+
     fn timeout(&self) -> Option<Duration> {
         self.inner.timeout()
     }

@@ -180,3 +180,92 @@ fn unordered_backlog_is_merged_only_if_latency_limits_it() {
         });
     }
 }
+
+/// Records the number of distinct resources in each request.
+struct ResourceCounter {
+    may_be_loki: bool,
+    requests: Mutex<Vec<usize>>,
+}
+
+impl Destination for ResourceCounter {
+    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let body = request.frame.plain().unwrap();
+            let resources = protos::resources(&body).map(|resource| resource.identity());
+            let resources: std::collections::HashSet<&[u8]> = resources.collect();
+            self.requests.lock().push(resources.len());
+            DeliveryVerdict::Delivered
+        })
+    }
+
+    fn may_be_loki(&self) -> bool {
+        self.may_be_loki
+    }
+}
+
+fn line_of_resource(resource: u32, codec: Codec) -> wal::Record {
+    let mut message = ExportLogsServiceRequest::decode(logs([1])).unwrap();
+    let own = message.resource_logs[0].resource.get_or_insert_default();
+    own.dropped_attributes_count = resource;
+    let plain = Bytes::from(message.encode_to_vec());
+    let frame = OtlpFrame {
+        codec,
+        bytes: codec.compress(&plain),
+        plain_length: plain.len() as u64,
+    };
+    let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
+    record::encode(&frame, 1, &metadata, &context)
+}
+
+#[test]
+fn backlog_of_logs_merges_resources_only_if_no_error_can_be_hidden() {
+    let batching = Some(MergeSettings {
+        items: 100,
+        items_max: 0,
+        wait_milliseconds: 200,
+    });
+    for (codec, may_be_loki, accepts_out_of_order, merging, expected) in [
+        (Codec::Gzip, true, false, None, 1),
+        (Codec::Identity, true, false, None, 1),
+        (Codec::Gzip, false, false, None, 4),
+        (Codec::Gzip, true, true, None, 4),
+        (Codec::Gzip, true, false, batching, 4),
+    ] {
+        clock::run(async {
+            let backend = Arc::new(ResourceCounter {
+                may_be_loki,
+                requests: Mutex::default(),
+            });
+            let mut settings = settings();
+            settings.codec = Codec::Gzip;
+            settings.queue = Some(QueueSettings {
+                merging,
+                accepts_out_of_order,
+                ..QueueSettings::default()
+            });
+            let mut rig = DeliveryFixture::new(&Arc::default(), settings.clone());
+            rig.sender = Arc::new(QueueSender::new(rig.ctx.clone(), settings, backend.clone()));
+
+            let wal = rig.services.wal().clone();
+            let name = "otelcol.exporter.otlp.x/logs/";
+            let queue = wal.queue(name, wal::QueueLimits::default()).unwrap();
+            let appends = (0..400).map(|number| wal::Append {
+                queues: (&queue).into(),
+                record: line_of_resource(number % 4, codec),
+            });
+            wal.commit(appends.collect::<Vec<_>>()).await.unwrap();
+
+            clock::wait_for(&wal);
+            rig.run();
+            while queue.pending_records() > 0 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            rig.end().await;
+
+            let requests = backend.requests.lock();
+            assert_eq!(requests.iter().max(), Some(&expected), "{requests:?}");
+            assert!(requests.len() <= 40, "{requests:?}");
+        });
+    }
+}

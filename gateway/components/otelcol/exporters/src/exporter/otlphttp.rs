@@ -415,6 +415,10 @@ impl Destination for OtlpHttpBackend {
         Box::pin(self.attempt(request))
     }
 
+    fn may_be_loki(&self) -> bool {
+        true
+    }
+
     fn uplink(&self) -> Option<&Uplink> {
         Some(&self.uplink)
     }

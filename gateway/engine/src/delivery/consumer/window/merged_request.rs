@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::time_order::TimeOrderCheck;
 use crate::{
@@ -37,6 +38,8 @@ pub(crate) struct MergedRequest {
     pub(crate) bytes_max: u64,
     /// The HA replica of the records, once it has been read from the first one's body.
     replica: Option<String>,
+    /// The hashes of the first record's resources.
+    resources: Option<Vec<u64>>,
     time_order: TimeOrderCheck,
     /// Whether a record has a sample that is older than one of its series in an earlier record.
     has_late_samples: bool,
@@ -51,6 +54,7 @@ pub(crate) struct MergeCandidate {
     pub(crate) record: StoredRecord,
     /// Its uncompressed body and the HA replica of all its series, if it has only one or none.
     inspected: OnceCell<Option<(Bytes, String)>>,
+    resources: OnceCell<Vec<u64>>,
 }
 
 /// Whether a record can be merged into a request.
@@ -73,6 +77,7 @@ impl MergeCandidate {
             position: entry.position,
             record: record::decode(&entry.record)?,
             inspected: OnceCell::new(),
+            resources: OnceCell::new(),
         })
     }
 
@@ -88,6 +93,16 @@ fn inspect_replica(format: PayloadFormat, record: &StoredRecord) -> Option<(Byte
     let body = record.plain().ok()?;
     let replica = HaLabels::DEFAULT.find_only_replica(format, &body)?;
     Some((body, replica))
+}
+
+/// The distinct resources of an OTLP record, ascending.
+fn resource_hashes(record: &StoredRecord) -> Vec<u64> {
+    let body = record.plain().unwrap_or_default();
+    let hashes = protos::resources(&body).map(|resource| xxh3_64(resource.identity()));
+    let mut hashes: Vec<u64> = hashes.collect();
+    hashes.sort_unstable();
+    hashes.dedup();
+    hashes
 }
 
 impl MergedRequest {
@@ -109,6 +124,7 @@ impl MergedRequest {
             plain_bytes,
             bytes_max,
             replica: None,
+            resources: None,
             time_order: TimeOrderCheck::default(),
             has_late_samples: false,
             chunks: OnceLock::new(),
@@ -183,6 +199,13 @@ impl MergedRequest {
             Some(replica) if candidate.replica() == Some(replica) => MergeFit::Fits,
             Some(_) => MergeFit::Different,
         }
+    }
+
+    /// Whether an OTLP record has exactly the resources of the first one.
+    pub(super) fn has_same_resources(&mut self, candidate: &MergeCandidate) -> bool {
+        let read_own = || resource_hashes(&self.records[0]);
+        let read_other = || resource_hashes(&candidate.record);
+        *self.resources.get_or_insert_with(read_own) == *candidate.resources.get_or_init(read_other)
     }
 
     /// Adds a record that fits.

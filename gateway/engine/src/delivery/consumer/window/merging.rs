@@ -1,5 +1,6 @@
 //! Merges a record into one of the window's open batches.
 
+use protos::Signal;
 use tokio::time::Instant;
 
 use super::{
@@ -10,7 +11,10 @@ use super::{
 };
 use crate::{
     batch::Codec,
-    delivery::consumer::{QueueConsumer, failure::retry::RetryState},
+    delivery::{
+        PayloadFormat, Uplink,
+        consumer::{QueueConsumer, failure::retry::RetryState},
+    },
 };
 
 /// How a request accepts more records.
@@ -32,6 +36,21 @@ impl WindowRequest {
         } else {
             batch.codec
         }
+    }
+}
+
+impl QueueConsumer {
+    /// Whether only records of the same resources may be merged. Loki reports only the last stream
+    /// that it rejects, so one resource could hide the retryable error of another.
+    fn keeps_resources_apart(&self, candidate: &MergeCandidate) -> bool {
+        let Self {
+            sender, settings, ..
+        } = self;
+        sender.payload_format == PayloadFormat::Otlp(Signal::Logs)
+            && candidate.record.merging.or(settings.merging).is_none()
+            && !settings.accepts_out_of_order
+            && sender.destination.may_be_loki()
+            && !sender.uplink_is(Uplink::is_corten)
     }
 }
 
@@ -151,6 +170,7 @@ impl RequestWindow<'_> {
         let QueueConsumer {
             settings, order, ..
         } = self.consumer;
+        let keeps_resources_apart = self.consumer.keeps_resources_apart(candidate);
         let mut holders = holders.iter().map(|index| &self.requests[*index]);
         let held_by = holders
             .rfind(|holder| holder.holds_followers())
@@ -168,7 +188,9 @@ impl RequestWindow<'_> {
             };
 
             let fit = body.fit(candidate, codec, settings.merging);
-            if fit == MergeFit::Different {
+            if fit == MergeFit::Different
+                || keeps_resources_apart && !body.has_same_resources(candidate)
+            {
                 continue;
             }
             let fits = fit == MergeFit::Fits
