@@ -97,13 +97,13 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
     match status.code() {
         _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::denied(message),
         Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&error_text) => {
-            DeliveryVerdict::TooLarge { message }
+            DeliveryVerdict::too_large(message)
         }
         Code::Unknown | Code::Internal | Code::Unavailable if is_internal_size_error(error) => {
-            DeliveryVerdict::TooLarge { message }
+            DeliveryVerdict::too_large(message)
         }
         Code::Unknown if error.starts_with(PROXY_TOO_LARGE_WORDS) => {
-            DeliveryVerdict::TooLarge { message }
+            DeliveryVerdict::too_large(message)
         }
         // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
         // configured to omit RetryInfo from rate limit errors.
@@ -205,10 +205,10 @@ fn http_failure(
     match status.as_u16() {
         _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::denied(message),
         loki::BLOCKED => ErrorMeaning::Blocked.to_verdict(after, message, error),
-        413 => DeliveryVerdict::TooLarge { message },
-        400 if is_size(&error_text) => DeliveryVerdict::TooLarge { message },
-        429 if after.is_none() && is_size(&error_text) => DeliveryVerdict::TooLarge { message },
-        500 | 503 if is_internal_size_error(error) => DeliveryVerdict::TooLarge { message },
+        413 => DeliveryVerdict::too_large(message),
+        400 if is_size(&error_text) => DeliveryVerdict::too_large(message),
+        429 if after.is_none() && is_size(&error_text) => DeliveryVerdict::too_large(message),
+        500 | 503 if is_internal_size_error(error) => DeliveryVerdict::too_large(message),
         408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
         503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         502 | 504 | CANCELED => DeliveryVerdict::retry(RetryCause::Unanswered, after, message),

@@ -661,7 +661,7 @@ impl QueueSender {
                     message: message.into(),
                 })
             }
-            DeliveryVerdict::TooLarge { message } => {
+            DeliveryVerdict::TooLarge { message, .. } => {
                 let kind = RefusalKind::TooLarge;
                 let message = message.into();
                 Err(Refusal {

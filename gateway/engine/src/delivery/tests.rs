@@ -136,9 +136,7 @@ impl Destination for ScriptedBackend {
                 return busy_verdict();
             }
             if too_large {
-                return DeliveryVerdict::TooLarge {
-                    message: "too large".into(),
-                };
+                return DeliveryVerdict::too_large("too large");
             }
 
             let verdict = self.verdicts.lock().pop_front();
@@ -508,9 +506,7 @@ fn configured_maximums_hold_on_the_first_attempt() {
 #[test]
 fn delivered_parts_are_not_resent() {
     clock::run(async {
-        let large = DeliveryVerdict::TooLarge {
-            message: String::new(),
-        };
+        let large = DeliveryVerdict::too_large(String::new());
         let backend =
             ScriptedBackend::with_verdicts([large, DeliveryVerdict::Delivered, busy_verdict()]);
         let mut rig = DeliveryFixture::new(&backend, settings());
@@ -537,9 +533,7 @@ fn rejections_are_counted_by_reason() {
         let backend = ScriptedBackend::with_verdicts([
             invalid(),
             DeliveryVerdict::partial_success(1, "one is bad"),
-            DeliveryVerdict::TooLarge {
-                message: "too large".into(),
-            },
+            DeliveryVerdict::too_large("too large"),
         ]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         rig.run();

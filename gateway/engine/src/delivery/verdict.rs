@@ -33,6 +33,8 @@ pub enum DeliveryVerdict {
     },
     /// Only a smaller request can succeed.
     TooLarge {
+        /// The delay that the backend requested, if the request exceeds the burst of a rate limit.
+        after: Option<Duration>,
         /// The backend's error message.
         message: String,
     },
@@ -189,6 +191,14 @@ impl Rejection {
 }
 
 impl DeliveryVerdict {
+    /// The request exceeds a size limit, and its parts may be sent at once.
+    pub fn too_large(message: impl Into<String>) -> Self {
+        Self::TooLarge {
+            after: None,
+            message: message.into(),
+        }
+    }
+
     /// A rejection about which nothing more is known.
     pub fn rejected(reason: &'static str, message: impl Into<String>) -> Self {
         Self::Rejected(Rejection {
@@ -252,7 +262,7 @@ impl DeliveryVerdict {
             Self::Itemized(outcomes) => outcomes.verdict.message(),
             Self::Dropped { message, .. }
             | Self::Retry { message, .. }
-            | Self::TooLarge { message }
+            | Self::TooLarge { message, .. }
             | Self::Rejected(Rejection { message, .. }) => message,
         }
     }

@@ -239,7 +239,8 @@ impl RemoteWriteEndpoint {
                             DeliveryVerdict::Delivered
                             | DeliveryVerdict::Itemized(_)
                             | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Taken),
-                            DeliveryVerdict::TooLarge { message } => {
+                            DeliveryVerdict::TooLarge { after, message } => {
+                                tokio::time::sleep(after.unwrap_or_default()).await;
                                 return Ok(SendOutcome::TooLarge(message));
                             }
                             DeliveryVerdict::Rejected(mut refused) => {

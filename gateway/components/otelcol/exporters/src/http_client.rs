@@ -306,7 +306,7 @@ pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVer
             DeliveryVerdict::Retry { cause, after, .. } => {
                 DeliveryVerdict::retry(cause, after, message)
             }
-            DeliveryVerdict::TooLarge { .. } => DeliveryVerdict::TooLarge { message },
+            DeliveryVerdict::TooLarge { after, .. } => DeliveryVerdict::TooLarge { after, message },
             _ => DeliveryVerdict::denied(message),
         },
     )

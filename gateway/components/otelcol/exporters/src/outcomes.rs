@@ -84,7 +84,7 @@ impl AttemptOutcomes {
 pub(crate) fn not_translated(refusal: Refusal) -> DeliveryVerdict {
     let message = refusal.to_string();
     match refusal.kind {
-        RefusalKind::TooLarge => DeliveryVerdict::TooLarge { message },
+        RefusalKind::TooLarge => DeliveryVerdict::too_large(message),
         _ if refusal.is_retryable() => busy(message),
         _ => DeliveryVerdict::rejected(refusal.reason, message),
     }

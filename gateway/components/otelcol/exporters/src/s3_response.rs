@@ -28,7 +28,7 @@ pub(crate) fn check_upload(
         | "RequestTimeout"
         | "SlowDown"
         | "ThrottlingException" => busy(message),
-        "EntityTooLarge" => DeliveryVerdict::TooLarge { message },
+        "EntityTooLarge" => DeliveryVerdict::too_large(message),
         "AccessDenied"
         | "AllAccessDisabled"
         | "AuthorizationHeaderMalformed"

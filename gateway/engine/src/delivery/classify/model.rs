@@ -190,7 +190,7 @@ impl ErrorMeaning {
             Self::Throttled => partial(RetryCause::Throttled, message),
             Self::Limited(reason) => partial(RetryCause::Limited(reason), message),
             Self::Interrupted => DeliveryVerdict::retry(RetryCause::Unanswered, after, message),
-            Self::TooLarge => DeliveryVerdict::TooLarge { message },
+            Self::TooLarge => DeliveryVerdict::TooLarge { after, message },
             Self::Deduplicated => drop_all(DEDUPLICATED, String::new()),
             Self::Blocked => drop_all("blocked_ingestion", message),
         }

@@ -30,6 +30,8 @@ struct SlowBackendState {
     slow_item: Option<u64>,
     /// Requests with more items are rate-limited for a second.
     burst: Option<usize>,
+    /// The response to such requests instead, which has a delay of `RETRY_AFTER`.
+    burst_verdict: Option<DeliveryVerdict>,
     is_down: bool,
     attempts: usize,
     stored: Vec<Vec<u64>>,
@@ -102,6 +104,11 @@ impl Destination for SlowBackend {
                 );
             }
             if state.burst.is_some_and(|burst| items.len() > burst) {
+                if let Some(verdict) = state.burst_verdict.clone() {
+                    let not_before = |item: &u64| (*item, Instant::now() + RETRY_AFTER);
+                    state.not_before.extend(items.iter().map(not_before));
+                    return verdict;
+                }
                 return DeliveryVerdict::retry(RetryCause::Busy, Some(SECOND), "rate limit");
             }
             if state.is_down {
@@ -497,6 +504,34 @@ fn rate_limited_backlog_is_dissolved_while_another_request_hangs() {
 
             assert_eq!(fixture.stored(), [2, 3]);
             assert_eq!(fixture.finish().await.stored.concat(), [2, 3, 1, 4]);
+        }
+    });
+}
+
+#[test]
+fn parts_of_a_rate_limited_request_wait_for_its_delay() {
+    clock::run(async {
+        let above_burst = DeliveryVerdict::TooLarge {
+            after: Some(RETRY_AFTER),
+            message: "above the burst".into(),
+        };
+        let throttled = DeliveryVerdict::retry(RetryCause::Throttled, Some(RETRY_AFTER), "limit");
+        // A merged backlog is dissolved after one delay, and a batch is halved twice.
+        for (format, settings, verdict, delays) in [
+            (LOGS, settings(), &above_burst, 1),
+            (LOGS, batching(10, 8), &above_burst, 3),
+            (PayloadFormat::Prometheus, batching(10, 8), &above_burst, 3),
+            (PayloadFormat::Loki, batching(10, 8), &throttled, 3),
+        ] {
+            let fixture = DispatchFixture::start(format, settings, &[]);
+            fixture.backend.state.lock().burst = Some(2);
+            fixture.backend.state.lock().burst_verdict = Some(verdict.clone());
+            let started = Instant::now();
+            fixture.append((1..=8).map(|item| (0, item, item))).await;
+
+            assert_complete_and_ordered(&fixture.finish().await, 8, |item| item);
+            let waited = started.elapsed().as_secs() / RETRY_AFTER.as_secs();
+            assert!((1..=delays).contains(&waited), "{format:?}: {waited}");
         }
     });
 }

@@ -679,7 +679,7 @@ fn classify_error(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdi
     let message = error.to_string();
     match error.code {
         ErrorCode::MessageSizeTooLarge | ErrorCode::MessageBatchTooLarge => {
-            DeliveryVerdict::TooLarge { message }
+            DeliveryVerdict::too_large(message)
         }
         // The records wait for the ACL without blocking other topics or becoming dead letters.
         ErrorCode::TopicAuthorizationFailed if has_dynamic_topics => {

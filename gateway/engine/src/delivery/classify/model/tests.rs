@@ -47,7 +47,11 @@ fn describe_verdict(verdict: &DeliveryVerdict) -> String {
             after: Some(RETRY_AFTER),
             ..
         } => format!("{cause:?}"),
-        DeliveryVerdict::TooLarge { .. } => "TooLarge".to_owned(),
+        DeliveryVerdict::TooLarge { after, message } => {
+            let is_rate_limit = message.contains("burst");
+            assert!(!is_rate_limit || *after == Some(RETRY_AFTER), "{message}");
+            "TooLarge".to_owned()
+        }
 
         other => format!("{other:?}"),
     }

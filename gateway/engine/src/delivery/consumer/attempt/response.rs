@@ -45,6 +45,22 @@ impl RequestSender {
     /// Returns the failure if the consumer must back off.
     pub(crate) fn handle_response(
         &self,
+        response: AttemptResponse,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+        sub: SubRequest,
+    ) -> Result<(), RetryableFailure> {
+        let delay = delay_of_parts(&response.verdict);
+        let range = sub.range.clone();
+        self.apply_response(response, request, progress, sub)?;
+
+        let is_part = |part: &SubRequest| range.contains(&part.range.start);
+        let delay = delay.filter(|_| progress.pending().any(is_part));
+        delay.map_or(Ok(()), Err)
+    }
+
+    fn apply_response(
+        &self,
         mut response: AttemptResponse,
         request: &MergedRequest,
         progress: &mut RequestProgress,
@@ -103,7 +119,9 @@ impl RequestSender {
                 progress.lose(sub.range, "too_large", Some(failure.message));
             }
             // The limit is probably on one item, so the other parts keep their size.
-            SubRequestAction::Shrink if response.plain_bytes <= link::BYTES_MIN => {
+            SubRequestAction::Shrink
+                if response.plain_bytes <= link::BYTES_MIN && delay_of_parts(verdict).is_none() =>
+            {
                 self.limits.limit_bytes(link::BYTES_MIN);
                 progress.split(&sub, &[sub.range.start + sub.items() / 2]);
             }
@@ -309,6 +327,20 @@ impl RequestSender {
         }
         sub.unchanged_retries <= UNCHANGED_RETRIES_MAX
     }
+}
+
+/// The wait before the parts of a request are sent, if a rate limit both splits it and requests a delay.
+fn delay_of_parts(verdict: &DeliveryVerdict) -> Option<RetryableFailure> {
+    let (after, exceeds_burst) = match verdict {
+        DeliveryVerdict::TooLarge { after, .. } => (after, true),
+        DeliveryVerdict::Retry { cause, after, .. } if cause.is_partial() => (after, false),
+        _ => return None,
+    };
+    Some(RetryableFailure {
+        after: Some(after.filter(|after| !after.is_zero())?),
+        needs_smaller_request: exceeds_burst,
+        ..RetryableFailure::local(verdict.message())
+    })
 }
 
 fn to_rejection(cause: RetryCause, message: &str) -> DeliveryVerdict {

@@ -59,11 +59,11 @@ impl QueueConsumer {
             is_draining: services.shutdown().is_draining(),
         };
         let now = Instant::now();
-        let was_rate_limited = progress.failures.is_rate_limited();
+        let is_too_large = progress.failures.is_rate_limited() || failure.needs_smaller_request;
         let decision = state
             .policy
             .request_failed(failed, &mut progress.failures, now);
-        self.check_burst(state, &outgoing.request, progress, was_rate_limited);
+        self.check_burst(state, &outgoing.request, progress, is_too_large);
         if failure.is_rate_limit {
             self.sender.limit.rate_limited();
         }

@@ -36,13 +36,14 @@ impl SmallBurst {
 }
 
 impl QueueConsumer {
-    /// Marks a failed request that merges several batches, and was rate-limited again or after a split.
+    /// Marks a failed request that merges several batches, and was rate-limited after a split. It
+    /// `is_too_large` without one if it was rate-limited before, or if the error states that.
     pub(crate) fn check_burst(
         &self,
         state: &mut RetryState,
         request: &MergedRequest,
         progress: &mut RequestProgress,
-        was_rate_limited: bool,
+        is_too_large: bool,
     ) {
         let is_rate_limited = progress.failures.is_rate_limited();
         if is_rate_limited && state.small_burst.is_assumed() {
@@ -50,7 +51,7 @@ impl QueueConsumer {
         }
         let is_split = progress.pending().any(|sub| sub.items() < request.items());
         progress.is_above_burst = is_rate_limited
-            && (was_rate_limited || is_split)
+            && (is_too_large || is_split)
             && request.has_several_batches(self.settings.merging)
             && !self.sender.uplink_is(Uplink::is_corten);
     }

@@ -143,7 +143,7 @@ impl RecordEncoder {
         {
             let message =
                 format!("copying resources to each trace needs more than {COPIED_BYTES_MAX} bytes");
-            return Err(DeliveryVerdict::TooLarge { message });
+            return Err(DeliveryVerdict::too_large(message));
         }
 
         let headers = route.headers.iter().flat_map(|name| {
@@ -164,7 +164,7 @@ impl RecordEncoder {
                         let message = format!(
                             "a record of {length} bytes exceeds max_message_bytes ({most})"
                         );
-                        return Err(DeliveryVerdict::TooLarge { message });
+                        return Err(DeliveryVerdict::too_large(message));
                     }
                     messages.push(ProducerMessage {
                         key: key.clone(),
