@@ -9,7 +9,8 @@ use ::convert::ORIGIN_COMMENT;
 use sha2::{Digest, Sha256};
 use syntax::{Diagnostic, Diagnostics, Position, SourceFile, Span};
 
-const HEADER: &str = "// Converted from documents with the SHA-256 ";
+use crate::graph::CONVERTED_HEADER;
+
 const UNSET_VARIABLES: &str = "// Unset variables: ";
 
 /// Returns the converted file with a first line that identifies its documents, and a second one with
@@ -30,7 +31,7 @@ pub(crate) fn add_header(
     SourceFile::new(
         converted.name(),
         format!(
-            "{HEADER}{:x}\n{unset}\n{}",
+            "{CONVERTED_HEADER}{:x}\n{unset}\n{}",
             hash.finalize(),
             converted.text()
         ),
@@ -54,7 +55,7 @@ pub(crate) fn unset_variables(file: &SourceFile) -> Option<&str> {
 }
 
 fn is_converted(file: &SourceFile) -> bool {
-    file.name().ends_with(" as converted") && file.text().starts_with(HEADER)
+    file.name().ends_with(" as converted") && file.text().starts_with(CONVERTED_HEADER)
 }
 
 /// Moves the diagnostics of converted files to the user's lines. An excerpt shows only the name of

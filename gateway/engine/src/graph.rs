@@ -50,6 +50,7 @@ pub use crate::states::{
 };
 pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, NoExports};
+pub use default_routing::CONVERTED_HEADER;
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use downstream::MetricConsumers;
 pub use engine::{

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 
 use syntax::{Value, ast::Body};
 
+pub use self::identity::CONVERTED_HEADER;
 use self::identity::IdentityCheck;
 use super::{connections::Connections, plan::PlannedNode, temporality_order::is_routing_connector};
 use crate::{

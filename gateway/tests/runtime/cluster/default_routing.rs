@@ -239,6 +239,34 @@ async fn default_follows_the_later_components() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn variables_of_a_collector_file_count_if_they_differ() {
+    let documents = r#"
+receivers:
+  otlp: {protocols: {http: {endpoint: "127.0.0.1:0"}}}
+processors:
+  resource/node: {attributes: [{key: node, value: "${env:NODE}", action: insert}]}
+  resource/region: {attributes: [{key: region, value: "${env:REGION:-east}", action: insert}]}
+exporters:
+  otlphttp: {endpoint: "http://127.0.0.1:1", headers: {X-Node: "${env:NODE}"}}
+service:
+  telemetry: {metrics: {level: none}}
+  pipelines:
+    logs: {receivers: [otlp], processors: [resource/node], exporters: [otlphttp]}
+    metrics: {receivers: [otlp], processors: [resource/region], exporters: [otlphttp]}
+"#;
+    let cluster = TestCluster::new(2, documents);
+    let nodes = cluster.start(&["--config.format=otelcol"]).await;
+    until_active(&nodes).await;
+
+    until_status_has(
+        &nodes[0],
+        "does not route logs: a setting of otelcol.processor.",
+    )
+    .await;
+    until_status_has(&nodes[0], "routes metrics").await;
+}
+
 const PIPELINE: &str = r#"
 otelcol.receiver.otlp "in" {
 	http { endpoint = "127.0.0.1:" + sys.env("OTLP_PORT") }

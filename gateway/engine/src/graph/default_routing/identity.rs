@@ -43,6 +43,10 @@ const LABEL_SETTINGS: [&str; 7] = [
 
 const NODE_SELECTOR: &str = "spec.nodeName";
 
+/// Starts the first line of a converted file, which identifies its original documents. Its literals
+/// include the values of their variables.
+pub const CONVERTED_HEADER: &str = "// Converted from documents with the SHA-256 ";
+
 pub(super) struct IdentityCheck<'a> {
     nodes: NodesById<'a>,
     connections: &'a Connections<'a>,
@@ -101,6 +105,8 @@ impl<'a> IdentityCheck<'a> {
                 _ => {}
             }
 
+            let first_line = node.source.line_text(1);
+            let mut converted_literals = String::new();
             let attributes = self.label_attributes(node).into_iter();
             let leaves = attributes.flat_map(|attribute| {
                 let leaves = leaf_expressions(&attribute.value).into_iter();
@@ -127,6 +133,9 @@ impl<'a> IdentityCheck<'a> {
                 };
                 let expression = if inputs.is_external {
                     format!("{id} {} {}", attribute.name.text, inputs.text)
+                } else if first_line.starts_with(CONVERTED_HEADER) {
+                    converted_literals.extend([&*value, "\n"]);
+                    continue;
                 } else if names_member(&value, self.member) {
                     // A file that was generated for this node differs only in that name.
                     format!("{id} {index} {}", without_member(&value, self.member))
@@ -134,6 +143,11 @@ impl<'a> IdentityCheck<'a> {
                     continue;
                 };
                 values.push(local_value(&expression, &value, argument()));
+            }
+            if !converted_literals.is_empty() {
+                let (expression, argument) =
+                    (format!("{first_line} {id}"), format!("a setting of {id}"));
+                values.push(local_value(&expression, &converted_literals, argument));
             }
         }
         Ok(values)
