@@ -30,6 +30,7 @@ mod roster;
 mod routing;
 mod rpc;
 mod seeds;
+mod stand_in;
 mod status;
 mod transfer;
 mod wire;

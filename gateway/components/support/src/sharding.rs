@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 pub use engine::ingest::{ShardFormat, ShardRouter, SplitContext};
 use engine::{
     cluster::{
-        ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey,
+        ClusterNode, Feature, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey,
         Workload, ZoneId,
     },
     graph::{ComponentContext, ComponentError, Health},
@@ -40,6 +40,15 @@ pub struct ClusteringBlock {
 pub struct LocalShard {
     component: Arc<str>,
     clustered: Option<(ClusterNode, watch::Receiver<Arc<OwnershipSnapshot>>)>,
+}
+
+/// What determines an item's place on a ring.
+#[derive(Clone, Copy, Debug)]
+pub struct ItemKeys {
+    pub key: RingKey,
+    /// Applies while a member lacks [`Feature::UrlKeys`].
+    pub fallback: RingKey,
+    pub zone: Option<ZoneId>,
 }
 
 /// An item's place on the current ring.
@@ -152,7 +161,14 @@ impl LocalShard {
 
     /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
     pub async fn acquire(&mut self, keys: &[RingKey]) -> Vec<bool> {
-        let items: Vec<_> = keys.iter().map(|key| (*key, None)).collect();
+        let items: Vec<_> = keys
+            .iter()
+            .map(|&key| ItemKeys {
+                key,
+                fallback: key,
+                zone: None,
+            })
+            .collect();
         let (assigned, _) = self.acquire_with_lease(&items).await;
         assigned.into_iter().map(|item| item.is_owned).collect()
     }
@@ -162,11 +178,11 @@ impl LocalShard {
     /// [`LocalShard::keys_released`].
     pub async fn acquire_with_lease(
         &mut self,
-        items: &[(RingKey, Option<ZoneId>)],
+        items: &[ItemKeys],
     ) -> (Vec<AssignedKey>, OwnershipLease) {
         let Some((cluster, owners)) = &mut self.clustered else {
-            let assigned = items.iter().map(|&(key, _)| AssignedKey {
-                key,
+            let assigned = items.iter().map(|item| AssignedKey {
+                key: item.key,
                 is_owned: true,
             });
             return (assigned.collect(), OwnershipLease::default());
@@ -175,14 +191,21 @@ impl LocalShard {
             let owners = owners.borrow_and_update();
             (owners.clone(), owners.lease())
         };
-        let assigned: Vec<AssignedKey> = items
-            .iter()
-            .map(|(key, zone)| owners.key_in_zone(*key, *zone))
-            .map(|key| AssignedKey {
+        let is_supported = owners.supports(Feature::UrlKeys);
+        let stand_in_keys = cluster.stand_in_keys().borrow().clone();
+        let assign = |item: &ItemKeys| {
+            let key = if is_supported {
+                item.key
+            } else {
+                item.fallback
+            };
+            let key = owners.key_in_zone(key, item.zone);
+            AssignedKey {
                 key,
-                is_owned: owners.has(key),
-            })
-            .collect();
+                is_owned: owners.has(key) || stand_in_keys.contains(&key),
+            }
+        };
+        let assigned: Vec<AssignedKey> = items.iter().map(assign).collect();
         let mine = assigned.iter().filter(|item| item.is_owned);
         let mine = KeyChecksum::from_keys(mine.map(|item| item.key));
         let all = KeyChecksum::from_keys(assigned.iter().map(|item| item.key));
@@ -190,10 +213,10 @@ impl LocalShard {
         (assigned, lease)
     }
 
-    /// Reports the assigned keys and the zones of all targets, for the cluster's status.
-    pub fn record_target_zones(&self, targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>) {
+    /// Reports the assigned keys and the zones of all targets, for stand-ins and the status.
+    pub fn record_targets(&self, targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>) {
         if let Some((cluster, _)) = &self.clustered {
-            cluster.record_target_zones(&self.component, targets);
+            cluster.record_targets(&self.component, &targets.collect::<Vec<_>>());
         }
     }
 

@@ -40,6 +40,22 @@ impl OwnershipAudit {
         self.all.keys
     }
 
+    pub(super) fn has_mismatch(&self) -> bool {
+        self.differs_since.is_some()
+    }
+
+    /// Like [`OwnershipAudit::seen`]. During a rollout that renames the component, the other members'
+    /// claims are among those for components that this node lacks.
+    pub(super) fn seen_with(
+        self,
+        claimed: KeyChecksum,
+        foreign: &[KeyChecksum],
+        now: Instant,
+    ) -> Self {
+        let mut sums = foreign.iter().map(|other| claimed.and(*other));
+        self.seen(sums.find(|sum| *sum == self.all).unwrap_or(claimed), now)
+    }
+
     /// Updates the full set of keys.
     pub(super) fn with_expected(self, all: KeyChecksum, now: Instant) -> Self {
         Self { all, ..self }.seen(self.claimed, now)
@@ -110,6 +126,11 @@ mod tests {
         assert_eq!(finding((0..7).collect()), (3, 0));
         assert_eq!(finding((0..10).chain(0..2).collect()), (0, 2));
         assert_eq!(finding((1..10).chain([5]).collect()), (1, 1));
+        let foreign = [checksum_keys(20..23), checksum_keys(7..10)];
+        for (foreign, unowned) in [(&foreign[..], 0), (&foreign[..1], 3)] {
+            let renamed = audit.seen_with(checksum_keys(0..7), foreign, start);
+            assert_eq!(renamed.finding(late).unowned, unowned);
+        }
         // A match in between resets the timer.
         let passed = audit
             .seen(checksum_keys(0..10), start)

@@ -78,7 +78,7 @@ pub(super) struct Handovers {
     pub(super) stopped: CancellationToken,
     /// Any update refreshes the report of the backlogs.
     pub(super) is_handing_off: watch::Receiver<bool>,
-    /// Updated when a change of its zone moves a target to this node.
+    /// Updated when a target moves to this node without a change of the ring.
     pub(super) target_moves: watch::Receiver<()>,
 }
 

@@ -7,7 +7,7 @@ mod startup;
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet, HashSet},
     fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -22,7 +22,7 @@ use ring::{
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -36,10 +36,11 @@ use super::{
     audit::{AuditResult, OwnershipAudit},
     events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
-    handover::StallGate,
+    handover::{AGREEMENT_TIMEOUT, StallGate},
     ownership::PreviousRing,
     roster::Roster,
     routing::{KeyAnnouncement, RoutingAnnouncer, RoutingReports},
+    stand_in::StandIns,
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
     zones::{TargetLocality, ZoneStatus},
@@ -115,6 +116,7 @@ struct RunningNode {
     schedule: watch::Receiver<DeliverySchedule>,
     stall_gate: StallGate,
     _forget_handler: HandlerGuard,
+    _targets_handler: HandlerGuard,
     is_handing_off: watch::Sender<bool>,
     target_moves: watch::Sender<()>,
     /// Cancelled when the node's components have stopped.
@@ -131,6 +133,7 @@ pub(super) struct NodeState {
     pub(super) cluster: Arc<Cluster>,
     pub(super) roster: Arc<Mutex<Roster>>,
     pub(super) routing: RoutingAnnouncer,
+    pub(super) stand_ins: Arc<StandIns>,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
@@ -465,25 +468,55 @@ impl ClusterNode {
         node.shared.cluster.set_claim(component, Some(owned)).await;
     }
 
-    /// Counts a component's targets by zone for the status, until [`ClusterNode::withdraw`].
-    pub fn record_target_zones(
-        &self,
-        component: &str,
-        targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>,
-    ) {
+    /// Records all targets of a component for stand-ins and the status, until
+    /// [`ClusterNode::withdraw`].
+    pub fn record_targets(&self, component: &str, targets: &[(RingKey, Option<ZoneId>)]) {
         let owners = self.owners.borrow().clone();
         if let Some((node, ring)) = self.node.as_ref().zip(owners.ring()) {
-            let counts = TargetLocality::count(ring, targets);
+            let keys = targets.iter().map(|(key, _)| *key).collect();
+            let stand_ins = &node.shared.stand_ins;
+            stand_ins.targets.lock().insert(component.to_owned(), keys);
+
+            let counts = TargetLocality::count(ring, targets.iter().copied());
             let mut localities = node.shared.localities.lock();
             localities.insert(component.to_owned(), counts);
         }
     }
 
-    /// Reports that a change of its zone has moved a target to this node. The ring cannot show that,
-    /// so all of this node's new samples wait for the other members' current backlogs.
-    pub fn record_target_move(&self) {
-        if let Some(node) = &self.node {
+    /// Subscribes to the targets that this node scrapes because their owners' configurations lack them.
+    pub fn stand_in_keys(&self) -> watch::Receiver<HashSet<RingKey>> {
+        self.node.as_ref().map_or_else(
+            || watch::Sender::default().subscribe(),
+            |node| node.shared.stand_ins.keys.subscribe(),
+        )
+    }
+
+    /// Whether another member may be scraping targets that this node's configuration has lacked.
+    pub fn has_stand_in(&self) -> bool {
+        let node = self.node.as_ref();
+        node.is_some_and(|node| node.shared.stand_ins.is_replaced())
+    }
+
+    /// Reports that a target has moved to this node, as after a change of its zone or address. The
+    /// ring cannot show that, so all of this node's new samples wait for the other members' current
+    /// backlogs. The result completes once that applies.
+    pub fn record_target_move(&self) -> impl Future<Output = ()> + Send + use<> {
+        let deadline = Instant::now() + scale_timeout(AGREEMENT_TIMEOUT);
+        let recorded = self.node.as_ref().map(|node| {
+            let epoch = node.schedule.borrow().epoch;
             node.target_moves.send_replace(());
+            (node.schedule.clone(), epoch)
+        });
+        async move {
+            let Some((mut schedule, before)) = recorded else {
+                return;
+            };
+            let has_moved = schedule.wait_for(move |schedule| {
+                let mut moves = schedule.tenure.moves().iter();
+                moves.any(|key_move| key_move.previous.is_none() && key_move.epoch > before)
+            });
+            // Moves expire, so a late caller would otherwise wait indefinitely.
+            let _ = timeout_at(deadline, has_moved).await;
         }
     }
 
@@ -495,6 +528,7 @@ impl ClusterNode {
         };
         node.shared.audits(|audits| audits.remove(component));
         node.shared.localities.lock().remove(component);
+        node.shared.stand_ins.targets.lock().remove(component);
         node.shared.cluster.set_claim(component, None).await;
     }
 
@@ -653,6 +687,11 @@ impl NodeState {
         self.audits(|audits| audits.values().map(OwnershipAudit::known_keys).sum())
     }
 
+    /// Whether some component's keys differ from those that the members have claimed.
+    pub(super) fn has_claim_mismatch(&self) -> bool {
+        self.audits(|audits| audits.values().any(OwnershipAudit::has_mismatch))
+    }
+
     pub(super) fn gossip(&self) -> Health {
         self.cluster.health()
     }
@@ -683,8 +722,11 @@ impl NodeState {
     fn audit(&self, view: &View) {
         let now = Instant::now();
         self.audits(|audits| {
+            let claimed = view.members().flat_map(|member| member.claims.keys());
+            let foreign: BTreeSet<_> = claimed.filter(|id| !audits.contains_key(*id)).collect();
+            let foreign: Vec<_> = foreign.into_iter().map(|id| view.claimed(id)).collect();
             for (component, audit) in audits {
-                *audit = audit.seen(view.claimed(component), now);
+                *audit = audit.seen_with(view.claimed(component), &foreign, now);
             }
         });
     }

@@ -134,6 +134,44 @@ async fn targets_are_sharded_and_handed_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rollout_leaves_no_target_unscraped() {
+    let targets = MockTargets::start(TARGETS).await;
+    let original = configuration(&targets);
+    let cluster = TestCluster::new(2, &original);
+    let nodes = cluster.start(&[]).await;
+    let owners = async || {
+        each_has_one_scraper(&targets).await;
+        let scrapers = targets.scrapers().into_iter();
+        scrapers.map(|mut nodes| nodes.pop()).collect::<Vec<_>>()
+    };
+    until_sharded(&nodes).await;
+    let before = owners().await;
+
+    // All targets have shared an instance, and now get one each.
+    let renamed = original
+        .replace("shared", "renamed")
+        .replace("\"number\"", "\"instance\"");
+    cluster.set_configuration(&renamed);
+    nodes[0].get("/-/reload").await;
+    assert_eq!(owners().await, before);
+
+    // Neither node has any of the other's URLs, so each stands in for the other.
+    let params = "params = {\"a\" = [\"b\"]}\n\tscrape_interval";
+    cluster.set_configuration(&original.replace("scrape_interval", params));
+    nodes[0].get("/-/reload").await;
+    until("each node scrapes all of its URLs", async || {
+        let scrapers = targets.scrapers();
+        let has_both = |nodes: &Vec<String>| nodes.iter().any(|node| *node != nodes[0]);
+        scrapers.iter().all(has_both) && nodes[1].targets().await == TARGETS as f64
+    })
+    .await;
+
+    nodes[1].get("/-/reload").await;
+    until_sharded(&nodes).await;
+    each_has_one_scraper(&targets).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_node_restarts_no_receiver_that_keeps_its_owner() {
     let targets = MockTargets::start(TARGETS).await;
     let address = targets.address;
@@ -454,9 +492,7 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
     let owner = |number: &usize| {
         let url = format!("http://{}/{number}", targets.address);
-        ring.owner_index(RingKey::from_identity(
-            format!("prometheus.scrape.shared\n{url}").as_bytes(),
-        ))
+        ring.owner_index(RingKey::from_identity(url.as_bytes()))
     };
     // The shares depend on the port, and only the largest is sure to have enough targets.
     let owned_by = |node: usize| -> Vec<usize> {

@@ -13,6 +13,7 @@ use engine::{
     cluster::{OwnershipLease, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, ComponentError, StateKind, StatePublisher, catch_panic},
 };
+use futures::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -23,10 +24,10 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
 use self::scrape_loop::{ScrapeLoop, TargetSchedule};
-use super::{status::TargetStatuses, target::ResolvedTarget};
+use super::{remote_instances::RemoteInstances, status::TargetStatuses, target::ResolvedTarget};
 use crate::{
     clock,
-    sharding::{ClusteringBlock, HandoffOutcome, LocalShard},
+    sharding::{ClusteringBlock, HandoffOutcome, ItemKeys, LocalShard},
 };
 
 /// The component-specific part of scraping.
@@ -110,6 +111,7 @@ pub struct ScrapePool<M> {
     memories: Mutex<HashMap<u64, M>>,
     /// The targets that another node owns, or that have moved here and await their first scrape.
     catch_up_candidates: Mutex<HashSet<u64>>,
+    remote_instances: Mutex<RemoteInstances>,
     /// When the component started scraping, in Unix milliseconds.
     pub since: i64,
 }
@@ -119,6 +121,7 @@ impl<M> Default for ScrapePool<M> {
         Self {
             memories: Mutex::default(),
             catch_up_candidates: Mutex::default(),
+            remote_instances: Mutex::default(),
             since: clock::milliseconds(),
         }
     }
@@ -161,6 +164,7 @@ pub async fn follow<W: Scraper>(
         workload: shard.workload(),
         shard,
         lease: OwnershipLease::default(),
+        last_move: None,
         statuses,
         pool,
         stop: stop.clone(),
@@ -170,6 +174,7 @@ pub async fn follow<W: Scraper>(
         leaving: JoinSet::new(),
     };
 
+    let mut stand_in_keys = ctx.services().cluster().stand_in_keys();
     let plan = plans.borrow_and_update().clone();
     let mut gone = loops.apply_plan(plan).await;
     gone.extend(loops.left_over());
@@ -179,7 +184,8 @@ pub async fn follow<W: Scraper>(
         let gone = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            () = loops.shard.changed() => loops.reconcile().await,
+            () = loops.shard.changed() => loops.reconcile(ChangeCause::Ring).await,
+            Ok(()) = stand_in_keys.changed() => loops.reconcile(ChangeCause::Targets).await,
             Ok(()) = plans.changed() => {
                 let plan = plans.borrow_and_update().clone();
                 loops.apply_plan(plan).await
@@ -208,6 +214,8 @@ struct ScrapeLoops<W: Scraper> {
     shard: LocalShard,
     /// The lease on the ownership by which the loops were started.
     lease: OwnershipLease,
+    /// Completes once new samples wait for the previous owners of the targets that last moved here.
+    last_move: Option<Shared<BoxFuture<'static, ()>>>,
     statuses: Arc<TargetStatuses>,
     pool: Arc<ScrapePool<W::Memory>>,
     stop: CancellationToken,
@@ -220,10 +228,19 @@ struct ScrapeLoops<W: Scraper> {
     leaving: JoinSet<()>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum ChangeCause {
+    /// Its handover keeps samples in order.
+    Ring,
+    /// The targets, or those for which this node stands in.
+    Targets,
+}
+
 struct PlannedTarget<W> {
     target: ResolvedTarget,
     work: Arc<W>,
-    key_without_zone: RingKey,
+    keys: ItemKeys,
+    instance: Option<u64>,
     /// The key on the current ring.
     key: RingKey,
     /// Whether this node owns the target.
@@ -244,6 +261,8 @@ struct RunningTarget<W> {
     released: CancellationToken,
     /// Set on release. It makes the next owner wait until the last scrape is in the WAL.
     lease: Option<OwnershipLease>,
+    /// The hash of the target that continues its series, which is its own unless it was replaced.
+    successor: u64,
 }
 
 impl<W> RunningTarget<W> {
@@ -271,19 +290,18 @@ impl<W: Scraper> ScrapeLoops<W> {
         }
 
         let targets = plan.iter().map(|(target, _)| target.clone()).collect();
-        let mut rezoned = Vec::new();
         let wanted = plan.into_iter().map(|(target, work)| {
             let hash = target.hash();
             let known = self.wanted.get(&hash);
-            if known.is_some_and(|known| !known.is_owned && known.target.zone != target.zone) {
-                rezoned.push(hash);
-            }
-            let key = known.map(|known| known.key_without_zone);
-            let key = key.unwrap_or_else(|| target.key(self.ctx.id()));
+            let keys = known.map_or_else(|| target.keys(self.ctx.id()), |known| known.keys);
             let wanted = PlannedTarget {
-                key_without_zone: key,
-                key,
-                is_owned: false,
+                keys: ItemKeys {
+                    zone: target.zone,
+                    ..keys
+                },
+                instance: target.instance_hash(),
+                key: keys.key,
+                is_owned: known.is_some_and(|known| known.is_owned),
                 target,
                 work,
             };
@@ -292,30 +310,65 @@ impl<W: Scraper> ScrapeLoops<W> {
         self.wanted = wanted.collect();
         self.statuses
             .set(targets, |hash| self.wanted.contains_key(hash));
-        let gone = self.reconcile().await;
-        if rezoned.iter().any(|hash| self.wanted[hash].is_owned) {
-            self.ctx.services().cluster().record_target_move();
+        self.reconcile(ChangeCause::Targets).await
+    }
+
+    /// Updates the owners of the targets, and returns the lease on the previous ownership.
+    async fn assign_targets(&mut self, cause: ChangeCause) -> OwnershipLease {
+        let keys: Vec<_> = self.wanted.values().map(|wanted| wanted.keys).collect();
+        let (assigned, lease) = self.shard.acquire_with_lease(&keys).await;
+
+        let cluster = self.ctx.services().cluster();
+        let has_stand_in = cluster.has_stand_in();
+        let mut remote = self.pool.remote_instances.lock();
+        let mut has_moved = false;
+        for (wanted, assigned) in self.wanted.values_mut().zip(assigned) {
+            let is_owned = assigned.is_owned || wanted.target.is_host_local();
+            let was_remote = has_stand_in || wanted.instance.is_some_and(|it| remote.contains(it));
+            has_moved |= is_owned && !wanted.is_owned && was_remote;
+            wanted.key = assigned.key;
+            wanted.is_owned = is_owned;
         }
-        gone
+        if has_moved && cause == ChangeCause::Targets {
+            self.last_move = Some(cluster.record_target_move().boxed().shared());
+        }
+        if self.shard.has_others() {
+            let targets = self.wanted.values();
+            remote.update(targets.filter_map(|it| Some((it.instance?, it.is_owned))));
+        }
+
+        let sharded = self.wanted.values().filter(|it| !it.target.is_host_local());
+        self.shard
+            .record_targets(sharded.map(|it| (it.key, it.target.zone)));
+        std::mem::replace(&mut self.lease, lease)
+    }
+
+    /// Finds the target that has replaced each removed one at another URL. If another node owns it,
+    /// staleness markers from this node would end its series.
+    fn find_successors(&mut self) {
+        let mut by_labels = None;
+        for (hash, running) in &mut self.running {
+            running.successor = *hash;
+            if !self.wanted.contains_key(hash) {
+                let by_labels: &HashMap<_, _> = by_labels.get_or_insert_with(|| {
+                    let remote = self.wanted.iter().filter(|(_, it)| !it.is_owned);
+                    remote
+                        .map(|(hash, it)| {
+                            ((it.target.job.clone(), it.target.labels.clone()), *hash)
+                        })
+                        .collect::<HashMap<_, _>>()
+                });
+                let ResolvedTarget { job, labels, .. } = running.target.clone();
+                running.successor = by_labels.get(&(job, labels)).copied().unwrap_or(*hash);
+            }
+        }
     }
 
     /// Starts loops for owned targets and cancels the rest. Returns the state that is no longer
     /// needed.
-    async fn reconcile(&mut self) -> Vec<W::Memory> {
-        let keys: Vec<_> = self
-            .wanted
-            .values()
-            .map(|wanted| (wanted.key_without_zone, wanted.target.zone))
-            .collect();
-        let (assigned, lease) = self.shard.acquire_with_lease(&keys).await;
-        let previous = std::mem::replace(&mut self.lease, lease);
-        for (wanted, assigned) in self.wanted.values_mut().zip(assigned) {
-            wanted.key = assigned.key;
-            wanted.is_owned = assigned.is_owned || wanted.target.is_host_local();
-        }
-        let sharded = self.wanted.values().filter(|it| !it.target.is_host_local());
-        self.shard
-            .record_target_zones(sharded.map(|it| (it.key, it.target.zone)));
+    async fn reconcile(&mut self, cause: ChangeCause) -> Vec<W::Memory> {
+        let previous = self.assign_targets(cause).await;
+        self.find_successors();
 
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
         let others = others.filter_map(|(hash, it)| Some((*hash, self.shard.other_owner(it.key)?)));
@@ -408,10 +461,18 @@ impl<W: Scraper> ScrapeLoops<W> {
             aborted: scrape_loop.aborted.clone(),
             released: released.clone(),
             lease: None,
+            successor: hash,
         };
         self.running.insert(hash, running);
 
         let keys_released = self.shard.keys_released();
+        let last_move = self.last_move.clone();
+        let keys_released = async move {
+            keys_released.await;
+            if let Some(last_move) = last_move {
+                last_move.await;
+            }
+        };
         // An overdue scrape must not overtake the staleness markers of the previous state.
         let mut schedule = scrape_loop.schedule(schedule.filter(|_| gone.is_none()));
         self.tasks.spawn(async move {
@@ -459,10 +520,10 @@ impl<W: Scraper> ScrapeLoops<W> {
                 return None;
             }
         };
-        let hash = ended.hash;
-        let released = self.running.remove(&hash).map(|running| running.released);
-        let wanted = self.wanted.get(&hash).filter(|wanted| !wanted.is_owned);
-        let (Some(wanted), Some(true)) = (wanted, released.map(|it| it.is_cancelled())) else {
+        let running = self.running.remove(&ended.hash);
+        let released = running.filter(|running| running.released.is_cancelled());
+        let successor = released.and_then(|running| self.wanted.get_key_value(&running.successor));
+        let Some((&hash, wanted)) = successor.filter(|(_, wanted)| !wanted.is_owned) else {
             return Some(ended);
         };
         let memory = ended.memory;

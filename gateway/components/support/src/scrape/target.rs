@@ -16,6 +16,8 @@ use http::{Uri, uri::InvalidUri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use xxhash_rust::xxh64::xxh64;
 
+use crate::sharding::ItemKeys;
+
 /// Why a target has no URL to scrape.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
@@ -99,10 +101,21 @@ impl ResolvedTarget {
         self.zone = self.zone.max(duplicate.zone);
     }
 
-    /// The cluster ring key without a zone. It uses the component and URL, so that a label change does
-    /// not move the target.
-    pub fn key(&self, component: &str) -> RingKey {
-        RingKey::from_identity(format!("{component}\n{}", self.url).as_bytes())
+    /// The cluster ring keys. They use the URL, so that a change of labels does not move the target,
+    /// and targets that share an `instance` are spread.
+    pub fn keys(&self, component: &str) -> ItemKeys {
+        let url = self.url.to_string();
+        ItemKeys {
+            key: RingKey::from_identity(url.as_bytes()),
+            fallback: RingKey::from_identity(format!("{component}\n{url}").as_bytes()),
+            zone: self.zone,
+        }
+    }
+
+    /// A hash of the `instance` label, if there is one.
+    pub(super) fn instance_hash(&self) -> Option<u64> {
+        let (_, instance) = self.labels.iter().find(|(name, _)| name == "instance")?;
+        Some(xxh64(instance.as_bytes(), 0))
     }
 }
 

@@ -35,6 +35,7 @@ use crate::{
         roster::Roster,
         routing::RoutingAnnouncer,
         rpc::{self, PeerClient, PeerServer},
+        stand_in::{StandIns, TARGETS_HANDLER},
         withdrawal::WithdrawalMonitor,
     },
     error::{ComponentError, ErrorContext},
@@ -139,6 +140,7 @@ impl ClusterNode {
             let mut tasks = running.tasks.lock().await;
             tasks.spawn(joiner.run(shared.clone()));
             tasks.spawn(probe_peer_ports(shared.roster.clone()));
+            tasks.spawn(StandIns::run(shared.clone(), running.link.clone()));
         }
         Ok(node)
     }
@@ -172,6 +174,7 @@ impl ClusterNode {
             cluster: cluster.clone(),
             roster: roster.clone(),
             routing: RoutingAnnouncer::default(),
+            stand_ins: Arc::default(),
             views: cluster.views(),
             admission: Mutex::new(admission),
             audits: Mutex::default(),
@@ -223,6 +226,7 @@ impl ClusterNode {
 
         self.node = Some(Arc::new(RunningNode {
             writer: OrderStamp::writer_id(view.me()),
+            _targets_handler: self.register_handler(TARGETS_HANDLER, shared.stand_ins.clone()),
             shared,
             link,
             clock,
