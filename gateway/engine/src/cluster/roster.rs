@@ -337,7 +337,7 @@ impl Roster {
             Some(_) => "this node is new, and its peers cannot reach a majority".to_owned(),
         };
         let refusal = if self.is_cut_off() {
-            ", and refuses pushed metrics until --cluster.order-timeout has passed"
+            ", and refuses pushed metrics for a limited time (--cluster.order-timeout)"
         } else {
             ""
         };
