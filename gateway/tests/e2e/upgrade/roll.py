@@ -9,6 +9,7 @@ import collections
 import gzip
 import hashlib
 import http.server
+import itertools
 import json
 import pathlib
 import re
@@ -18,6 +19,7 @@ import sys
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from time import monotonic
 
 from tier import Client, Server, free_ports, get, require, wait_until
 from wire import field, label, sample, snappy, unsnap
@@ -25,6 +27,7 @@ from wire import field, label, sample, snappy, unsnap
 NODES = 3
 TARGETS = 12
 ITEMS = 6  # per request
+SCRAPE_GAP_MAX = 8  # seconds; a handover can take five
 
 CONFIGURATION = """
 otelcol.receiver.otlp "in" {
@@ -129,6 +132,7 @@ class Backend(http.server.ThreadingHTTPServer):
         self.is_up, self.lock = True, threading.Lock()
         self.stored = collections.Counter()
         self.scrapers = [[] for _ in range(TARGETS)]
+        self.scrape_times = [[] for _ in range(TARGETS)]
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def owners(self):
@@ -141,6 +145,7 @@ class Backend(http.server.ThreadingHTTPServer):
 class BackendHandler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.scrapers[int(self.path[1:])].append(self.headers["Authorization"])
+        self.server.scrape_times[int(self.path[1:])].append(monotonic())
         self.respond(200)
 
     def do_POST(self):
@@ -220,7 +225,18 @@ class Rollout:
         node.command[0] = binary
         node.start()
         require("every node sees all nodes as active", self.is_one_cluster)
-        require("every target has only its original owner", lambda: self.backend.owners() == self.owners)
+        if all(node.command[0] == self.new for node in self.nodes):
+            # A new ring key applies only now.
+            require("every target has one owner", lambda: all(len(nodes) == 1 for nodes in self.backend.owners()))
+        else:
+            require("every target has only its original owner", lambda: self.backend.owners() == self.owners)
+
+    def verify_scrapes(self):
+        pairs = (pair for times in self.backend.scrape_times for pair in itertools.pairwise(times))
+        gap = max(later - earlier for earlier, later in pairs)
+        print(f"the longest gap between two scrapes of a target was {gap:.1f} seconds", flush=True)
+        if gap > SCRAPE_GAP_MAX:
+            raise SystemExit("a target was not scraped during the roll")
 
     def roll_with_backlog(self, binary):
         self.backend.is_up = False
@@ -266,6 +282,7 @@ class Rollout:
                 for client in clients:
                     client.result()
         self.verify_delivery()
+        self.verify_scrapes()
 
 
 def main():
