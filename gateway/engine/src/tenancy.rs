@@ -23,6 +23,7 @@ mod series;
 mod series_keys;
 mod series_moves;
 mod series_set;
+mod series_transfer;
 pub mod state_file;
 #[cfg(test)]
 mod tests;

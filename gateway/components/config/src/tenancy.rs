@@ -44,7 +44,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health, TenantRole},
     tenancy::{CredentialVerifier, LimitTable, NamePatterns, TenantPolicy},
 };
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
@@ -257,7 +257,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        stop.run_until_cancelled(self.refresh_keys()).await;
+        let services = self.ctx.services();
+        let tenants = services.tenants();
+        let transfer = tenants.transfer_series(services.cluster(), services.metrics());
+        stop.run_until_cancelled(join(self.refresh_keys(), transfer))
+            .await;
         Ok(())
     }
 }

@@ -1,11 +1,12 @@
 //! Applies the limits on series, streams and queue size in front of a component's outputs.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use ring::RingKey;
 
 use super::{
     SeriesIdentity, TenantPolicy, TenantRegistry,
+    limiter::SeriesKind,
     series::{ActiveSeries, SeriesAdmission},
     series_keys,
     series_set::SeriesPlacement,
@@ -13,6 +14,13 @@ use super::{
 use crate::batch::{
     Batch, ConsumeFuture, Consumer, Payload, Refusal, RefusalKind, Signal, StagedWrites, Tenant,
 };
+
+/// How long a request at the limit waits for a change of the ring, or for the hashes that follow
+/// it. The request may hold a lease, which delays the agreement on that ring.
+const MOVE_WAIT: Duration = Duration::from_secs(1);
+
+/// The reason of a refusal while those hashes may still arrive.
+const STATE_MOVING: &str = "state_moving";
 
 /// Returns the ring key of a series, or `None` if it is not routed.
 type SeriesKeyFn = dyn Fn(&Tenant, SeriesIdentity<'_>) -> Option<RingKey> + Send + Sync;
@@ -74,7 +82,14 @@ impl TenantGuard {
         let has_series =
             matches!(batch.payload, Payload::Loki(_)) || batch.signal() == Signal::Metrics;
         let excess = if has_series {
-            self.find_excess_series(&policy, &batch)?
+            let may_wait = !self.is_generated && !policy.only_observes;
+            match self.find_excess_series(&policy, &batch, may_wait) {
+                Err(refusal) if refusal.reason == STATE_MOVING => {
+                    Box::pin(tokio::time::sleep(MOVE_WAIT)).await;
+                    self.find_excess_series(&policy, &batch, false)?
+                }
+                excess => excess?,
+            }
         } else {
             None
         };
@@ -135,13 +150,16 @@ impl TenantGuard {
     ) -> T {
         let tenant = &batch.context.tenant;
         self.tenants.with_limiter(policy, tenant, |limiter| {
-            let active = match &batch.payload {
-                Payload::Loki(_) => &mut limiter.streams,
-                _ => &mut limiter.series,
-            };
+            let active = limiter.active(match &batch.payload {
+                Payload::Loki(_) => SeriesKind::Streams,
+                _ => SeriesKind::Series,
+            });
             if active.limit.is_some() || policy.counts_series {
                 active.only_observes = policy.only_observes;
-                active.is_sharded |= self.series_key.is_some();
+                if self.series_key.is_some() && !active.is_sharded {
+                    let moves = self.tenants.0.published_moves.load();
+                    active.mark_sharded(&moves, self.tenants.now());
+                }
             }
             action(active)
         })
@@ -153,6 +171,7 @@ impl TenantGuard {
         &self,
         policy: &Arc<TenantPolicy>,
         batch: &Batch,
+        may_wait: bool,
     ) -> Result<Option<(Vec<bool>, Refusal)>, Refusal> {
         let (limit, ha_labels) = self.with_active(policy, batch, |active| {
             (active.limit, active.ha_labels().cloned())
@@ -162,16 +181,24 @@ impl TenantGuard {
         }
 
         let mut admitted = Vec::new();
-        let mut is_out_of_memory = false;
+        let (mut is_out_of_memory, mut is_moving) = (false, false);
         series_keys::hash_in_chunks(&batch.payload, ha_labels.as_ref(), |chunk| {
             self.with_active(policy, batch, |active| {
                 let now = self.tenants.now();
                 for series in chunk {
                     let placement = || self.placement_of(series.identity, batch);
                     let admission = series.with_labels(|labels| {
-                        active.admit(series.hash, series.replica, labels, placement, now)
+                        active.admit(
+                            series.hash,
+                            series.replica,
+                            labels,
+                            placement,
+                            may_wait,
+                            now,
+                        )
                     });
                     is_out_of_memory |= admission == SeriesAdmission::OutOfMemory;
+                    is_moving |= admission == SeriesAdmission::Moving;
                     admitted.push(admission == SeriesAdmission::Accepted);
                 }
             });
@@ -185,6 +212,16 @@ impl TenantGuard {
             _ => "active_series",
         };
         let tenant = &batch.context.tenant;
+        if is_moving && policy.only_observes {
+            return Ok(None);
+        }
+        if is_moving && !self.is_generated {
+            let message = format!(
+                "tenant \"{tenant}\" is at its limit {name} = {limit}, and its existing ones are \
+                 moving between cluster nodes; retry later"
+            );
+            return Err(Refusal::unavailable(STATE_MOVING, message));
+        }
         if is_out_of_memory && !self.is_generated {
             let message = format!(
                 "tenant \"{tenant}\" has no memory left to count towards {name} = {limit}; reduce \

@@ -64,7 +64,7 @@ impl HaReplicas {
     }
 
     /// Marks a replica as live, and returns its series. Returns `None` if there are too many.
-    fn mark_live(&mut self, id: ReplicaId, now: u64) -> Option<&mut SeriesSet> {
+    pub(super) fn mark_live(&mut self, id: ReplicaId, now: u64) -> Option<&mut SeriesSet> {
         if self.clusters.len() >= CLUSTERS_MAX && !self.clusters.contains_key(&id.cluster) {
             return None;
         }
@@ -74,7 +74,7 @@ impl HaReplicas {
         }
 
         let replica = replicas.entry(id.replica).or_default();
-        replica.last_seen = now;
+        replica.last_seen = replica.last_seen.max(now);
         Some(&mut replica.series)
     }
 
@@ -139,6 +139,14 @@ impl HaReplicas {
         true
     }
 
+    /// The series of each replica.
+    pub(super) fn sets(&self) -> impl Iterator<Item = (ReplicaId, &SeriesSet)> {
+        self.clusters.iter().flat_map(|(&cluster, replicas)| {
+            let replicas = replicas.iter();
+            replicas.map(move |(&replica, it)| (ReplicaId { cluster, replica }, &it.series))
+        })
+    }
+
     /// See [`SeriesSet::reassign`].
     pub(super) fn reassign(&mut self, change: &RingChange) {
         for replica in self.clusters.values_mut().flat_map(HashMap::values_mut) {
@@ -149,19 +157,18 @@ impl HaReplicas {
 
     /// Removes the replicas and series whose last sample was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
-        self.tracked = 0;
         self.clusters.retain(|_, replicas| {
             replicas.retain(|_, replica| replica.last_seen >= cutoff);
             for ReplicaSeries { series, .. } in replicas.values_mut() {
                 series.expire(cutoff);
-                self.tracked += series.tracked();
             }
             !replicas.is_empty()
         });
         self.recount();
     }
 
-    fn recount(&mut self) {
+    pub(super) fn recount(&mut self) {
+        self.tracked = self.sets().map(|(_, series)| series.tracked()).sum();
         self.counted = self.clusters.values().map(count_largest).sum::<usize>() as u64;
     }
 }

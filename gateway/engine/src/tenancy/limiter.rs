@@ -12,7 +12,6 @@ use super::{
     rate::{RateBucket, RequestCost},
     refusal_sampler::RefusalSampler,
     series::{ActiveSeries, SeriesCapacity},
-    series_moves::SeriesMoves,
 };
 use crate::batch::{Refusal, RefusalKind, Signal, Tenant};
 
@@ -28,6 +27,13 @@ pub(super) struct TenantLimiter {
     queues: Vec<wal::Queue>,
     pub(super) series: ActiveSeries,
     pub(super) streams: ActiveSeries,
+}
+
+/// What an [`ActiveSeries`] counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SeriesKind {
+    Series,
+    Streams,
 }
 
 /// The inputs and the result of one round of dividing limits between nodes.
@@ -46,8 +52,8 @@ impl TenantLimiter {
             weight: 1,
             refusals: RefusalSampler::new(),
             queues: Vec::new(),
-            series: ActiveSeries::new(tenant, capacity.clone()),
-            streams: ActiveSeries::new(tenant, capacity.clone()),
+            series: ActiveSeries::new(tenant, SeriesKind::Series, capacity.clone()),
+            streams: ActiveSeries::new(tenant, SeriesKind::Streams, capacity.clone()),
         }
     }
 
@@ -157,31 +163,22 @@ impl TenantLimiter {
             let demand = bucket.rebalance(round.elapsed, round.peers.get(key));
             round.own.add(key, demand);
         }
-        for (key, limit, active) in self.shared_series(tenant) {
-            round
-                .own
-                .add(key, active.within_limit() as f64 / limit as f64);
+        for active in [&self.series, &self.streams] {
+            if let Some(limit) = active.limit
+                && let Some(key) = active.report_key()
+            {
+                round
+                    .own
+                    .add(key, active.within_limit() as f64 / limit as f64);
+            }
         }
     }
 
-    /// Updates the counts of the series and streams on other nodes.
-    pub(super) fn count_peer_series(&mut self, tenant: &Tenant, moves: &SeriesMoves) {
-        for (key, limit, active) in self.shared_series(tenant) {
-            let own = active.within_limit();
-            active.on_peers.update(moves, key, limit, own);
+    pub(super) fn active(&mut self, kind: SeriesKind) -> &mut ActiveSeries {
+        match kind {
+            SeriesKind::Series => &mut self.series,
+            SeriesKind::Streams => &mut self.streams,
         }
-    }
-
-    /// The series and streams whose limit covers the cluster, each with its report key and limit.
-    fn shared_series(
-        &mut self,
-        tenant: &Tenant,
-    ) -> impl Iterator<Item = (u64, u64, &mut ActiveSeries)> {
-        let kinds = [("series", &mut self.series), ("streams", &mut self.streams)];
-        kinds.into_iter().filter_map(move |(name, active)| {
-            let limit = active.limit.filter(|_| active.is_sharded)?;
-            Some((DemandReport::key(tenant, name), limit, active))
-        })
     }
 
     /// Whether dropping this state would change no decision.

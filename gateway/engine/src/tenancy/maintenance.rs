@@ -1,8 +1,11 @@
 //! The periodic work on all tenants: dividing limits between nodes, eviction, and saving usage.
 
-use std::{cmp::Reverse, path::Path, time::Duration};
+use std::{cmp::Reverse, path::Path, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, sleep_until},
+};
 
 use super::{
     TenantRegistry,
@@ -28,19 +31,17 @@ impl TenantRegistry {
         let _inbox = self.open_usage_inbox(cluster);
         let mut owners = cluster.owners();
         let mut last_round = Instant::now();
-        let mut moves = SeriesMoves::default();
         loop {
             let is_due = tokio::select! {
                 biased;
                 () = sleep_until(last_round + REBALANCE_INTERVAL) => true,
                 Ok(()) = owners.changed() => false,
             };
+            let mut moves = self.0.moves.lock().await;
             let reports = cluster.peer_demands().await;
             let peers = DemandReport::sum(&reports);
-            let snapshot = owners.borrow_and_update().clone();
-            let owned = || OwnedKeys::new(snapshot.shared());
-            let must_reassign = moves.observe(snapshot.fingerprint(), owned, &peers, self.now());
-            self.follow_moves(&moves, must_reassign).await;
+            self.observe_cluster(&mut moves, cluster, &peers).await;
+            drop(moves);
 
             if is_due {
                 let elapsed = std::mem::replace(&mut last_round, Instant::now()).elapsed();
@@ -52,17 +53,42 @@ impl TenantRegistry {
         }
     }
 
+    /// Locks the moves, once the tenants' series are assigned by the current ring.
+    pub(super) async fn follow_ring(&self, cluster: &ClusterNode) -> MutexGuard<'_, SeriesMoves> {
+        let mut moves = self.0.moves.lock().await;
+        let fingerprint = cluster.owners().borrow().fingerprint();
+        if moves.fingerprint != Some(fingerprint) {
+            let peers = DemandReport::sum(&cluster.peer_demands().await);
+            self.observe_cluster(&mut moves, cluster, &peers).await;
+        }
+        moves
+    }
+
+    async fn observe_cluster(
+        &self,
+        moves: &mut SeriesMoves,
+        cluster: &ClusterNode,
+        peers: &DemandReport,
+    ) {
+        let snapshot = cluster.owners().borrow().clone();
+        let owned = || OwnedKeys::new(snapshot.shared());
+        let must_reassign = moves.observe(snapshot.fingerprint(), owned, peers, self.now());
+        self.follow_moves(moves, must_reassign).await;
+    }
+
     /// Updates each tenant's count of series on the other nodes and, if `must_reassign`, on this one.
     pub(super) async fn follow_moves(&self, moves: &SeriesMoves, must_reassign: bool) {
+        self.0.published_moves.store(Arc::new(moves.clone()));
         let Some(policy) = self.0.policy.load_full() else {
             return;
         };
-        let states = self.states();
+        let (states, now) = (self.states(), self.now());
         // All tenants first, so that none rejects moved series while another one is reassigned.
         for (tenant, state) in &states {
             if let Some(limiter) = &mut state.lock().limiter {
                 limiter.configure(tenant, &policy);
-                limiter.count_peer_series(tenant, moves);
+                limiter.series.count_peers(moves, now);
+                limiter.streams.count_peers(moves, now);
             }
         }
         if !must_reassign {

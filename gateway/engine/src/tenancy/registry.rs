@@ -9,14 +9,15 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::{
     BudgetGossip, SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantUsage,
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
-    series::SeriesCapacity, series_keys, usage::increase_count, usage_handoff::InheritedUsage,
+    series::SeriesCapacity, series_keys, series_moves::SeriesMoves, usage::increase_count,
+    usage_handoff::InheritedUsage,
 };
 use crate::batch::{Batch, Refusal, Signal, Tenant, TenantLabels, TenantWeights};
 
@@ -32,6 +33,9 @@ pub(crate) const TENANTS_LABELLED: usize = 250;
 
 /// The default time without data after which a tenant is released.
 const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// The registry's clock at the start, so that it can date a peer's series from before that.
+const CLOCK_START_SECONDS: u64 = 1 << 24;
 
 /// The name under which all further tenants are counted.
 pub(super) const OTHER: &str = Tenant::OVERFLOW_NAME;
@@ -53,6 +57,10 @@ pub(super) struct RegistryState {
     /// would jump whenever a label moves.
     pub(super) unlabelled: Mutex<TenantUsage>,
     series_capacity: Arc<SeriesCapacity>,
+    /// Locked while the tenants are updated from it.
+    pub(super) moves: tokio::sync::Mutex<SeriesMoves>,
+    /// A copy of `moves` for tenants that become active between two updates.
+    pub(super) published_moves: ArcSwap<SeriesMoves>,
     started: Instant,
     /// Whether usage has changed since it was saved.
     pub(super) is_dirty: AtomicBool,
@@ -65,7 +73,7 @@ pub(super) struct TenantState {
     pub(super) usage: TenantUsage,
     /// Absent without a policy, and while the tenant is idle.
     pub(super) limiter: Option<Box<TenantLimiter>>,
-    /// The time of the last request under a policy, in seconds since the process started.
+    /// The time of the last request under a policy, on the registry's clock.
     pub(super) last_seen: u64,
     /// Whether `usage` has changed since the usage of all tenants was saved.
     pub(super) is_changed: bool,
@@ -110,6 +118,8 @@ impl TenantRegistry {
             labels: TenantLabels::default(),
             unlabelled: Mutex::default(),
             series_capacity: SeriesCapacity::new(series_bytes),
+            moves: tokio::sync::Mutex::default(),
+            published_moves: ArcSwap::default(),
             started: Instant::now(),
             is_dirty: AtomicBool::new(false),
             saving: Mutex::default(),
@@ -373,9 +383,9 @@ impl TenantRegistry {
         self.0.is_dirty.store(true, Ordering::Relaxed);
     }
 
-    /// Seconds since the process started.
+    /// The registry's clock, in seconds.
     pub(super) fn now(&self) -> u64 {
-        self.0.started.elapsed().as_secs()
+        CLOCK_START_SECONDS + self.0.started.elapsed().as_secs()
     }
 
     /// A copy of the table, so that visiting all tenants does not block new ones.

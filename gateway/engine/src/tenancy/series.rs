@@ -12,10 +12,12 @@ use std::{
 use protos::StateCharge;
 
 use super::{
+    demand::DemandReport,
     ha_replicas::{HaLabels, HaReplicas, ReplicaId},
+    limiter::SeriesKind,
     series_keys::HashedLabels,
-    series_moves::{PeerSeries, RingChange},
-    series_set::{SeriesPlacement, SeriesSet},
+    series_moves::{PeerSeries, RingChange, SeriesMoves},
+    series_set::{MovedSeries, SeriesPlacement, SeriesSet},
 };
 use crate::batch::Tenant;
 
@@ -86,11 +88,14 @@ pub(super) enum SeriesAdmission {
     OverLimit,
     /// The series is within the limit, but the tenant has no memory left to track it.
     OutOfMemory,
+    /// The tenant is at its limit, and another node may be about to send the series' hash.
+    Moving,
 }
 
 #[derive(Debug)]
 pub(super) struct ActiveSeries {
     tenant: Tenant,
+    pub(super) kind: SeriesKind,
     admitted: SeriesSet,
     /// The series over the limit that were accepted because it is only observed.
     observed: SeriesSet,
@@ -109,9 +114,10 @@ pub(super) struct ActiveSeries {
 }
 
 impl ActiveSeries {
-    pub(super) fn new(tenant: &Tenant, capacity: Arc<SeriesCapacity>) -> Self {
+    pub(super) fn new(tenant: &Tenant, kind: SeriesKind, capacity: Arc<SeriesCapacity>) -> Self {
         Self {
             tenant: tenant.clone(),
+            kind,
             admitted: SeriesSet::default(),
             observed: SeriesSet::default(),
             only_observes: false,
@@ -163,6 +169,7 @@ impl ActiveSeries {
         replica: Option<ReplicaId>,
         labels: HashedLabels<'_, '_>,
         find_placement: impl Fn() -> SeriesPlacement,
+        may_wait: bool,
         now: u64,
     ) -> SeriesAdmission {
         let is_in_replica = self
@@ -182,18 +189,25 @@ impl ActiveSeries {
             .is_some_and(|(replicas, id)| replicas.is_trailing(id));
         if let Some(limit) = self.limit.filter(|_| !is_copy) {
             let own = self.within_limit();
-            let total = self.on_peers.total_for(own, placement);
+            let total = self.on_peers.total(own);
             if total >= limit.saturating_sub(SAMPLE_SERIES / 2).max(limit / 2) {
                 self.growth.record(hash, labels);
             }
-            if total >= limit && !self.on_peers.expects_series(own) {
-                if self.only_observes
-                    && !self.observed.refresh(hash, || placement, now)
-                    && self.reserve_memory(false)
-                {
-                    self.observed.insert(hash, placement, now);
-                }
-                return SeriesAdmission::OverLimit;
+            let admission = if total < limit {
+                SeriesAdmission::Accepted
+            } else {
+                self.on_peers
+                    .admit_at_limit(own, limit, placement, may_wait)
+            };
+            if admission == SeriesAdmission::OverLimit
+                && self.only_observes
+                && !self.observed.refresh(hash, || placement, now)
+                && self.reserve_memory(false)
+            {
+                self.observed.insert(hash, placement, now);
+            }
+            if admission != SeriesAdmission::Accepted {
+                return admission;
             }
         }
 
@@ -206,6 +220,7 @@ impl ActiveSeries {
             if !is_inserted {
                 self.admitted.insert(hash, placement, now);
             }
+            self.on_peers.estimate = self.on_peers.estimate.saturating_add(u64::from(!is_copy));
         } else if self.limit.is_some() && !self.only_observes {
             return SeriesAdmission::OutOfMemory;
         }
@@ -227,6 +242,69 @@ impl ActiveSeries {
         self.charge.grow(SERIES_BYTES)
     }
 
+    /// The key of the count in the nodes' reports, if the limit covers the cluster.
+    pub(super) fn report_key(&self) -> Option<u64> {
+        let name = match self.kind {
+            SeriesKind::Series => "series",
+            SeriesKind::Streams => "streams",
+        };
+        self.is_sharded
+            .then(|| DemandReport::key(&self.tenant, name))
+    }
+
+    /// Makes the limit cover the cluster.
+    pub(super) fn mark_sharded(&mut self, moves: &SeriesMoves, now: u64) {
+        self.is_sharded = true;
+        self.on_peers = PeerSeries::default();
+        self.count_peers(moves, now);
+    }
+
+    /// Updates the count of the series on other nodes.
+    pub(super) fn count_peers(&mut self, moves: &SeriesMoves, now: u64) {
+        if let Some(limit) = self.limit {
+            let (key, own) = (self.report_key(), self.within_limit());
+            self.on_peers.update(moves, key, limit, own, now);
+        }
+    }
+
+    /// The series within the limit, by HA replica.
+    pub(super) fn sets(&self) -> impl Iterator<Item = (Option<ReplicaId>, &SeriesSet)> {
+        let replicas = self.replicas.iter().flat_map(|replicas| replicas.sets());
+        let replicas = replicas.map(|(id, series)| (Some(id), series));
+        replicas.chain([(None, &self.admitted)])
+    }
+
+    /// Adds series that another node has admitted.
+    pub(super) fn import(
+        &mut self,
+        replica: Option<ReplicaId>,
+        imported: impl Iterator<Item = MovedSeries>,
+    ) {
+        for series in imported {
+            let has_key = series.placement() != SeriesPlacement::UnknownKey;
+            self.on_peers.has_keyless |= !has_key;
+            // Every member gets a copy of a series without a key, so the tenant is not charged.
+            if self.set_of(replica, series).contains(series.hash)
+                || self.observed.remove(series.hash)
+                || self.reserve_memory(has_key)
+            {
+                self.set_of(replica, series).import(series);
+            } else {
+                self.on_peers.is_incomplete = true;
+            }
+        }
+        if let Some(replicas) = &mut self.replicas {
+            replicas.recount();
+        }
+    }
+
+    fn set_of(&mut self, replica: Option<ReplicaId>, series: MovedSeries) -> &mut SeriesSet {
+        let replica = self.replicas.as_mut().zip(replica);
+        replica
+            .and_then(|(replicas, id)| replicas.mark_live(id, series.last_seen))
+            .unwrap_or(&mut self.admitted)
+    }
+
     /// See [`SeriesSet::reassign`].
     pub(super) fn reassign(&mut self, change: &RingChange) {
         self.admitted.reassign(change);
@@ -234,15 +312,21 @@ impl ActiveSeries {
         if let Some(replicas) = &mut self.replicas {
             replicas.reassign(change);
         }
+        let has_keyless = self.sets().any(|(_, series)| series.has_keyless());
+        self.on_peers.has_keyless = has_keyless;
     }
 
     /// Removes the series whose last item was before `cutoff`.
     pub(super) fn expire(&mut self, cutoff: u64) {
+        let before = self.within_limit();
         self.admitted.expire(cutoff);
         self.observed.expire(cutoff);
         if let Some(replicas) = &mut self.replicas {
             replicas.expire(cutoff);
         }
+
+        let expired = before.saturating_sub(self.within_limit());
+        self.on_peers.estimate = self.on_peers.estimate.saturating_sub(expired);
 
         let tracked = self.tracked();
         self.capacity

@@ -31,8 +31,27 @@ struct SeriesHash(u64);
 #[repr(C, packed(4))]
 struct TrackedSeries {
     position: u64,
-    /// The time of the last item, in seconds since the process started.
+    /// The time of the last item, on the registry's clock.
     last_seen: u32,
+}
+
+/// A series on its way to another node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MovedSeries {
+    pub(super) hash: u64,
+    /// The position of its key, [`LOCAL`] or [`UNKNOWN_KEY`].
+    pub(super) position: u64,
+    pub(super) last_seen: u64,
+}
+
+impl MovedSeries {
+    pub(super) fn placement(self) -> SeriesPlacement {
+        match self.position {
+            LOCAL => SeriesPlacement::Local,
+            UNKNOWN_KEY => SeriesPlacement::UnknownKey,
+            position => SeriesPlacement::Key(RingKey::from_hash(position)),
+        }
+    }
 }
 
 impl TrackedSeries {
@@ -99,6 +118,49 @@ impl SeriesSet {
         self.here.insert(SeriesHash(hash), series);
     }
 
+    /// All series in memory.
+    pub(super) fn iter(&self) -> impl Iterator<Item = MovedSeries> {
+        let all = self.here.iter().chain(&self.moved);
+        all.map(|(hash, series)| MovedSeries {
+            hash: hash.0,
+            position: series.position,
+            last_seen: u64::from(series.last_seen),
+        })
+    }
+
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        let hash = SeriesHash(hash);
+        self.here.contains_key(&hash) || self.moved.contains_key(&hash)
+    }
+
+    /// Adds a series from another node. One without a key counts only from its next write, because
+    /// every member gets it.
+    pub(super) fn import(&mut self, imported: MovedSeries) {
+        let hash = SeriesHash(imported.hash);
+        let mut series = TrackedSeries {
+            position: imported.position,
+            last_seen: imported.last_seen as u32,
+        };
+        let counted = self.here.remove(&hash);
+        if let Some(known) = counted.or_else(|| self.moved.remove(&hash)) {
+            series.last_seen = u32::max(series.last_seen, known.last_seen);
+            if imported.position == UNKNOWN_KEY {
+                series.position = known.position;
+            }
+        }
+        if counted.is_some() || imported.position != UNKNOWN_KEY {
+            self.here.insert(hash, series);
+        } else {
+            self.moved.insert(hash, series);
+        }
+    }
+
+    /// Whether a series without a key does not count here.
+    pub(super) fn has_keyless(&self) -> bool {
+        let mut moved = self.moved.values();
+        moved.any(|series| series.position == UNKNOWN_KEY)
+    }
+
     /// Returns whether the series was known.
     pub(super) fn remove(&mut self, hash: u64) -> bool {
         let hash = SeriesHash(hash);
@@ -108,14 +170,14 @@ impl SeriesSet {
     /// Counts the series that the new ring assigns to this node, and no other sharded ones.
     pub(super) fn reassign(&mut self, change: &RingChange) {
         let Self { here, moved } = self;
-        if change.has_other_keys {
+        if change.has_other_keys || change.has_other_routes {
             let all = here.values_mut().chain(moved.values_mut());
-            for series in all.filter(|series| series.position != LOCAL) {
+            for series in all.filter(|it| change.has_other_routes || it.position != LOCAL) {
                 series.position = UNKNOWN_KEY;
             }
         }
         moved.extend(here.extract_if(|_, series| !series.is_here(change)));
-        here.extend(moved.extract_if(|_, series| series.is_here(change)));
+        here.extend(moved.extract_if(|_, it| it.position != UNKNOWN_KEY && it.is_here(change)));
         self.shrink();
     }
 
