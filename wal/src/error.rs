@@ -61,6 +61,8 @@ pub enum CommitError {
     },
     /// The budget of the WAL, or a queue's fair share of it, is used up.
     LogFull,
+    /// A destination with a large backlog must wait until compaction has freed disk space.
+    CompactionBehind,
     /// Free disk space is below the reserve.
     DiskFull,
     /// The WAL temporarily cannot write, for this reason. It recovers automatically.
@@ -82,6 +84,11 @@ impl CommitError {
     pub fn is_retryable(&self) -> bool {
         !matches!(self, Self::TooLarge { .. })
     }
+
+    /// Whether a destination has no space in the WAL, although others may have.
+    pub fn is_share_full(&self) -> bool {
+        matches!(self, Self::LogFull | Self::CompactionBehind)
+    }
 }
 
 impl fmt::Display for CommitError {
@@ -94,6 +101,10 @@ impl fmt::Display for CommitError {
             ),
             Self::LogFull => f.write_str(
                 "the WAL is full for this destination or tenant; retry when the backend has accepted queued data",
+            ),
+            Self::CompactionBehind => f.write_str(
+                "compaction of the WAL is behind, so a destination with a large backlog accepts no \
+                 data; retry when it has caught up",
             ),
             Self::DiskFull => f.write_str(
                 "the disk of the WAL is full; free some space, and writing resumes \

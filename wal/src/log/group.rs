@@ -253,7 +253,7 @@ impl WalIndex {
             let is_transfer = admission.is_transfer();
             // Before any eviction, which would only add to the garbage.
             if !is_exempt && !is_transfer && self.waits_for_maintenance(id, group) {
-                return Err(CommitRefusal::Final(CommitError::LogFull));
+                return Err(CommitRefusal::Final(CommitError::CompactionBehind));
             }
             if !is_exempt && !self.fits_share(id, bytes, is_transfer, free, group) {
                 return Err(CommitRefusal::Share { id });

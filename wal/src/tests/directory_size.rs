@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{append, next, number};
-use crate::{CommitError, Options, Outcome, Policy, Pool, Queue, QueueLimits, Reader, Wal};
+use crate::{Options, Outcome, Policy, Pool, Queue, QueueLimits, Reader, Wal};
 
 const RECORD: usize = 20_000;
 
@@ -96,7 +96,10 @@ impl Outage {
             let appends = (sent..sent + 20).map(|n| append(&[tenant(n)], n, RECORD));
             match log.commit(appends.collect()).await {
                 Ok(()) => (sent, progress_at) = (sent + 20, Instant::now()),
-                Err(CommitError::LogFull) => {
+                Err(error) if error.is_share_full() => {
+                    // A queue that drops its oldest data is refused for no other reason.
+                    let names_compaction = error.to_string().contains("compaction");
+                    assert!(names_compaction || self.policy == Policy::Refuse, "{error}");
                     let pending = log.pending_bytes();
                     assert!(progress_at.elapsed().as_secs() < 60, "stuck at {pending}");
                     tokio::time::sleep(Duration::from_millis(5)).await;

@@ -530,11 +530,11 @@ impl Intake {
                     }
                 }
                 // The source cannot wait, so each destination that still has space gets the data.
-                Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {
+                Err(full) if full.is_share_full() && self.backpressure == Backpressure::Skip => {
                     let queues = remaining_queues();
                     let missed = self.commit_separately(&staged, &queues, counts).await;
                     if missed.len() == queues.len() {
-                        return Err(commit_refusal(wal::CommitError::LogFull));
+                        return Err(commit_refusal(full));
                     }
                     for (queue, reason) in missed {
                         self.count_missed(&staged, queue, reason);
@@ -542,8 +542,10 @@ impl Intake {
                     break;
                 }
                 // The full share may be that of a `drop_newest` queue, so retry without those.
-                Err(wal::CommitError::LogFull)
-                    if !defers_droppable && remaining_queues().into_iter().any(is_droppable) =>
+                Err(full)
+                    if full.is_share_full()
+                        && !defers_droppable
+                        && remaining_queues().into_iter().any(is_droppable) =>
                 {
                     defers_droppable = true;
                 }
@@ -733,7 +735,9 @@ fn commit_refusal(error: wal::CommitError) -> Refusal {
             message: message.into(),
         },
         wal::CommitError::QueueFull { .. } => Refusal::unavailable("queue_full", message),
-        wal::CommitError::LogFull => Refusal::caused_by(RefusalCause::WalFull, message),
+        wal::CommitError::LogFull | wal::CommitError::CompactionBehind => {
+            Refusal::caused_by(RefusalCause::WalFull, message)
+        }
         wal::CommitError::DiskFull => Refusal::unavailable("disk_full", message),
         wal::CommitError::Unavailable(_) | wal::CommitError::QueueRemoved { .. } => {
             Refusal::unavailable("log_unavailable", message)

@@ -287,7 +287,10 @@ impl SimulatedGateway {
         };
         let result = wal.commit(vec![append]).await;
         assert!(
-            matches!(result, Ok(()) | Err(wal::CommitError::LogFull)),
+            matches!(
+                result,
+                Ok(()) | Err(wal::CommitError::LogFull | wal::CommitError::CompactionBehind)
+            ),
             "{result:?}"
         );
     }
