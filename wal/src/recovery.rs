@@ -12,6 +12,7 @@
 
 pub(crate) mod corruption;
 pub(crate) mod foreign;
+mod full_disk;
 pub(crate) mod load;
 pub(crate) mod logfile;
 pub(crate) mod quarantine;
@@ -144,12 +145,14 @@ pub(crate) fn open<A>(
     foreign::move_files(&store_path(path), "log", &mut recovery.damage).map_err(io_failure(
         "cannot move another WAL's log files out of the store",
     ))?;
+    let may_flush =
+        full_disk::make_space(options).map_err(io_failure("cannot free space on the full disk"))?;
     let pending_path = quarantine::link_log_files(path)
         .map_err(io_failure("cannot hard-link RocksDB's log files"))?;
     salvage::invalidate_false_headers(&store_path(path), &mut recovery.damage)
         .map_err(io_failure("cannot inspect the log files"))?;
 
-    let store = open_store(options, &high_watermark, &mut recovery)?;
+    let store = open_store(options, &high_watermark, may_flush, &mut recovery)?;
     let open_error = |error: StoreError| open_error(options, error);
     load::check_format(&store, open_error)?;
     let mut replayed =
@@ -356,6 +359,7 @@ fn log_recovery(recovery: &Recovery, may_be_repaired: bool) {
 fn open_store(
     options: &Options,
     high_watermark: &HighWatermark,
+    may_flush: bool,
     recovery: &mut Recovery,
 ) -> Result<RocksStore, OpenError> {
     let path = store_path(&options.path);
@@ -368,7 +372,8 @@ fn open_store(
         if lacks_current_file || truncation.is_some() {
             break;
         }
-        match RocksStore::open(&path, options, recovery_mode).and_then(probe_store) {
+        match RocksStore::open_with(&path, options, recovery_mode, may_flush).and_then(probe_store)
+        {
             Ok(store) => {
                 recovery.unreadable_files = recovery_mode == RecoveryMode::Tolerant;
                 return Ok(store);

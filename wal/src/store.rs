@@ -128,10 +128,22 @@ impl RocksStore {
         options: &Options,
         recovery_mode: RecoveryMode,
     ) -> Result<Self, StoreError> {
+        Self::open_with(path, options, recovery_mode, true)
+    }
+
+    /// Unless `may_flush`, RocksDB keeps its log files instead of copying them to SST files.
+    pub(crate) fn open_with(
+        path: &Path,
+        options: &Options,
+        recovery_mode: RecoveryMode,
+        may_flush: bool,
+    ) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
         let families = describe_families(options, &memory.cache);
         let id = WalId::load(path);
-        let database = tag_files(tuning::database_options(&memory, recovery_mode)?, id)?;
+        let database = tuning::database_options(&memory, recovery_mode)?
+            .get_options_from_string(format!("avoid_flush_during_recovery={}", !may_flush))?;
+        let database = tag_files(database, id)?;
         let db = DB::open_cf_descriptors(&database, path, families)?;
 
         let outbox = path.with_extension("outbox");

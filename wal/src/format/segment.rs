@@ -69,6 +69,17 @@ pub(crate) fn list(wal_path: &Path) -> io::Result<Vec<SegmentName>> {
     Ok(names)
 }
 
+/// Frees the space of a segment beyond `bytes`, including preallocated space.
+pub(crate) fn shrink(wal_path: &Path, name: SegmentName, bytes: u64) -> io::Result<()> {
+    let file = File::options()
+        .write(true)
+        .open(wal_path.join(name.path()))?;
+    file.set_len(bytes.min(file.metadata()?.len()))?;
+    preallocate_file(&file, bytes);
+    // Some file systems reuse the blocks only after a journal commit.
+    file.sync_all()
+}
+
 /// A segment that is open for writing.
 pub(crate) struct SegmentWriter {
     file: File,
@@ -168,7 +179,13 @@ impl SegmentWriter {
 /// disk. A failure surfaces on a later write.
 #[cfg(target_os = "linux")]
 fn preallocate_file(file: &File, bytes: u64) {
-    let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
+    // On a nearly full disk, tmpfs allocates all of a range or nothing.
+    const STEP_BYTES: u64 = 64 << 10;
+
+    let allocate = |end| rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, end);
+    if allocate(bytes) == Err(Errno::NOSPC) {
+        let _ = (1..=bytes / STEP_BYTES).try_for_each(|steps| allocate(steps * STEP_BYTES));
+    }
 }
 
 #[cfg(not(target_os = "linux"))]

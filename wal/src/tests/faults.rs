@@ -115,20 +115,41 @@ async fn wal_on_a_full_disk_opens_delivers_and_keeps_progress() {
     fill(&log, &[&queue(&log, "a")], 0..28, 100_000).await;
     log.close();
     let mut filler = File::create(small.0.join("filler")).unwrap();
-    let mut fill_up = |but: u64| {
-        while filler.write_all(&[0; 1 << 12]).is_ok() {}
-        let length = filler.metadata().unwrap().len();
-        filler.set_len(length - but).unwrap();
-    };
-    // Leave room for RocksDB's small files, but not for a copy of the pending data.
-    fill_up(1 << 20);
+    let mut fill_up = || while filler.write_all(&[0; 1 << 12]).is_ok() {};
+    fill_up();
     let log = Wal::open(options(&path)).unwrap();
-    fill_up(0);
+    fill_up();
     assert_eq!(drain(&queue(&log, "a")).await, (0..28).collect::<Vec<_>>());
     log.close();
-    fill_up(1 << 20);
+    fill_up();
     let log = Wal::open(options(&path)).unwrap();
     assert_eq!(queue(&log, "a").stats().unwrap().records, 0);
+    log.close();
+    drop(small);
+}
+
+#[tokio::test]
+async fn wal_opens_repeatedly_on_a_full_disk_without_space_for_a_flush() {
+    let folder = folder();
+    let Some(small) = SmallTmpfs::mount(folder.path()) else {
+        return test_skip::skip("cannot mount a small file system");
+    };
+    let path = small.0.join("log");
+    let mut settings = options(&path);
+    settings.memtable_bytes = 8 << 20;
+    let log = Wal::open(settings.clone()).unwrap();
+    fill(&log, &[&queue(&log, "a")], 0..130, 100_000).await;
+    log.close();
+
+    let mut filler = File::create(small.0.join("filler")).unwrap();
+    for _ in 0..3 {
+        while filler.write_all(&[0; 1 << 12]).is_ok() {}
+        let log = Wal::open(settings.clone()).unwrap();
+        assert!(!log.recovery().is_damaged());
+        log.close();
+    }
+    let log = Wal::open(settings).unwrap();
+    assert_eq!(drain(&queue(&log, "a")).await, (0..130).collect::<Vec<_>>());
     log.close();
     drop(small);
 }
