@@ -21,6 +21,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 use clap::{
     ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
     builder::{ArgPredicate, BoolishValueParser},
+    parser::ValueSource,
 };
 
 pub use self::compare::{CompareOptions, ComparedSignal};
@@ -89,7 +90,12 @@ impl Cli {
                     .err()
                     .unwrap_or(error)
             })?;
-        let cli = Self::from_arg_matches(&matches)?;
+        let mut cli = Self::from_arg_matches(&matches)?;
+        if let (Command::Run(options), Some((_, flags))) = (&mut cli.command, matches.subcommand())
+        {
+            options.is_storage_default =
+                flags.value_source("storage") == Some(ValueSource::DefaultValue);
+        }
         warnings.extend(collector::check_feature_gates(&cli.command));
         Ok(Self { warnings, ..cli })
     }
@@ -245,13 +251,18 @@ pub struct RunOptions {
     pub has_pprof: bool,
 
     /// Directory for the write-ahead log (WAL). $CORTEN_STORAGE_PATH replaces the default for all
-    /// commands, unless the default directory exists
+    /// commands, unless the default directory exists. If the default has no WAL, a Collector file
+    /// uses the subdirectory `corten` of its `file_storage` directory
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
         value_name = "DIR"
     )]
     pub storage: PathBuf,
+
+    /// Whether --storage.path was omitted.
+    #[arg(skip)]
+    pub is_storage_default: bool,
 
     /// Maximum disk space for all queues together, such as 20GiB. At the limit, new data is refused
     /// and clients are told to retry later. Default: the file system's free space, minus a reserve
@@ -270,7 +281,7 @@ pub struct RunOptions {
 
     /// Space to leave free on a shared file system, such as 16% or 10GiB. At the limit, new data is
     /// refused, but the queues may always hold 128MiB in all. It does not apply if --storage.path is
-    /// the root of a whole file system. Default: $CORTEN_STORAGE_MIN_FREE
+    /// the root of a whole file system. Default: $CORTEN_STORAGE_MIN_FREE, or else 16% in Kubernetes
     #[arg(
         long = "storage.min-free",
         env = "CORTEN_STORAGE_MIN_FREE",

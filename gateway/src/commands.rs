@@ -5,6 +5,7 @@ mod admin_password;
 mod allocator;
 mod cluster;
 mod collector_sources;
+mod collector_storage;
 mod compare;
 mod completion;
 mod connection;

@@ -72,7 +72,8 @@ impl fmt::Display for OfflineError {
         match self {
             Self::NoLog { path } => write!(
                 f,
-                "no WAL found in {}; specify the storage path that the gateway uses",
+                "no WAL found in {}; specify the storage path that the gateway uses, which it logs \
+                 at startup",
                 path.display()
             ),
             Self::Open(error) => error.fmt(f),
@@ -178,10 +179,15 @@ struct ReadOnlyWal {
     _lock: DirectoryLock,
 }
 
+/// Whether a directory contains a WAL.
+pub fn exists(path: &Path) -> bool {
+    recovery::store_path(path).is_dir() || path.join(segment::DIRECTORY).is_dir()
+}
+
 /// Locks the WAL after checking that it exists, is not in use and has a supported format.
 fn lock_directory(path: &Path) -> Result<DirectoryLock, OfflineError> {
     let store = recovery::store_path(path);
-    if !store.is_dir() && !path.join(segment::DIRECTORY).is_dir() {
+    if !exists(path) {
         return Err(OfflineError::NoLog {
             path: path.to_owned(),
         });

@@ -29,7 +29,11 @@ pub(super) fn initial(files: &[SourceFile]) -> LogSettings {
 }
 
 /// Evaluates an attribute with only the standard library in scope.
-fn evaluate_constant<T: FromValue>(source: &SourceFile, block: &Block, name: &str) -> Option<T> {
+pub(super) fn evaluate_constant<T: FromValue>(
+    source: &SourceFile,
+    block: &Block,
+    name: &str,
+) -> Option<T> {
     let attribute = block
         .body
         .statements

@@ -9,6 +9,7 @@ use std::{
             net::{SocketAddr, UnixDatagram},
         },
     },
+    path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
     time::Duration,
@@ -20,15 +21,15 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CommandError, admin_password, allocator, cluster::node_options, critical_tasks,
-    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit,
-    sources::ConfigSources,
+    CommandError, admin_password, allocator, cluster::node_options, collector_storage,
+    critical_tasks, ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings,
+    memory_limit, sources::ConfigSources,
 };
 use crate::{
     admin,
     app::App,
     batch::MemoryBudget,
-    cli::RunOptions,
+    cli::{ConfigFormat, RunOptions},
     cluster::ClusterNode,
     net::server::{HttpVersions, ServerConfig, ServerLimits},
     services::Services,
@@ -59,6 +60,9 @@ const THREADS_GRACE: Duration = Duration::from_secs(1);
 /// a clean close only speeds up the next start.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
+/// The default of `--storage.min-free` in Kubernetes. The kubelet evicts pods below 15% by default.
+const KUBERNETES_MIN_FREE: wal::FreeSpace = wal::FreeSpace::Percent(16.0);
+
 /// Runs until SIGTERM or SIGINT, and reloads on SIGHUP. A second SIGTERM or SIGINT exits without
 /// waiting for components. `warnings` come from command-line parsing.
 pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
@@ -66,7 +70,8 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         .with_format(&options.config)
         .may_start_empty();
     // Peek before logging starts, so that the load does not repeat the warnings.
-    let settings = log_settings::initial(&sources.peek());
+    let files = sources.peek();
+    let settings = log_settings::initial(&files);
     let logs = LogHandle::start();
     logs.apply(settings);
 
@@ -82,6 +87,12 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         tracing::warn!("{warning}");
     }
 
+    let is_collector = matches!(options.config.format, ConfigFormat::Otelcol);
+    let file_storage = (is_collector && options.is_storage_default)
+        .then(|| collector_storage::list_directories(&files))
+        .and_then(|found| collector_storage::choose_directory(&options.storage, &found));
+    drop(files);
+
     raise_open_file_limit();
     wal::on_thread_park(allocator::purge_thread_after_burst);
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -96,7 +107,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
 
-    let code = match runtime.block_on(run_gateway(options, sources, logs)) {
+    let code = match runtime.block_on(run_gateway(options, file_storage, sources, logs)) {
         Ok(()) => 0,
         Err(reason) => {
             fail(reason);
@@ -119,8 +130,10 @@ fn raise_open_file_limit() {
     }
 }
 
+/// `file_storage` is the directory that the WAL prefers to `options.storage`.
 async fn run_gateway(
-    options: RunOptions,
+    mut options: RunOptions,
+    file_storage: Option<PathBuf>,
     sources: ConfigSources,
     logs: LogHandle,
 ) -> Result<(), CommandError> {
@@ -143,8 +156,8 @@ async fn run_gateway(
     );
     allocator::purge_under_pressure(plan.purge_budget, plan.limit, report);
 
-    let wal = tokio::select! {
-        wal = open_wal(&options, services.memory()) => wal?,
+    let (wal, file_storage) = tokio::select! {
+        opened = open_preferred_wal(&options, file_storage, services.memory()) => opened?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
         // crash.
         () = signals.stop() => {
@@ -152,6 +165,9 @@ async fn run_gateway(
             return Ok(());
         }
     };
+    if let Some(path) = &file_storage {
+        options.storage.clone_from(path);
+    }
     critical_tasks::watch_wal(&wal);
     services.open(wal);
     if options.repeat_window.is_zero() {
@@ -166,7 +182,10 @@ async fn run_gateway(
         () = signals.stop() => Err("Corten was stopped before joining the cluster".into()),
     };
     let result = match result {
-        Ok(()) => serve_until_stopped(options, sources, services.clone(), &mut signals).await,
+        Ok(()) => {
+            let services = services.clone();
+            serve_until_stopped(options, file_storage, sources, services, &mut signals).await
+        }
         Err(reason) => Err(reason),
     };
 
@@ -181,6 +200,7 @@ async fn run_gateway(
 /// Runs the configuration until a shutdown signal arrives. On success, the WAL is closed on return.
 async fn serve_until_stopped(
     options: RunOptions,
+    file_storage: Option<PathBuf>,
     sources: ConfigSources,
     services: Services,
     signals: &mut SignalStreams,
@@ -189,7 +209,13 @@ async fn serve_until_stopped(
     let stability = options.config.stability.into();
     let format = options.config.format.converted();
     let storage = options.storage.clone();
-    let read_sources = move || super::label_history::keep_labels(format, &storage, sources.read()?);
+    let read_sources = move || {
+        let files = sources.read()?;
+        if let Some(path) = &file_storage {
+            collector_storage::warn_if_abandoned(path, &files);
+        }
+        super::label_history::keep_labels(format, &storage, files)
+    };
     let app = App::new(services, stability, Box::new(read_sources))
         .in_stateful_set(options.cluster.stateful_set.clone());
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
@@ -288,7 +314,7 @@ async fn serve_until_stopped(
 async fn start_background_tasks(
     app: &Arc<App>,
     address: std::net::SocketAddr,
-    storage: &std::path::Path,
+    storage: &Path,
     prefix: &str,
 ) {
     engine::task::spawn(restart_on_panic(
@@ -386,10 +412,31 @@ async fn join_cluster(options: &RunOptions, services: &Services) -> Result<(), C
     Ok(())
 }
 
-async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wal, CommandError> {
-    let mut storage = wal::Options::new(&options.storage)
-        .within(memory.limit())
-        .on_its_disk();
+/// Opens the WAL in `file_storage` if possible, and then also returns that directory.
+async fn open_preferred_wal(
+    options: &RunOptions,
+    file_storage: Option<PathBuf>,
+    memory: &MemoryBudget,
+) -> Result<(wal::Wal, Option<PathBuf>), CommandError> {
+    if let Some(path) = file_storage {
+        match open_wal(options, &path, memory).await? {
+            Ok(wal) => return Ok((wal, Some(path))),
+            Err(error @ wal::OpenError::NewerFormat { .. }) => return Err(error.into()),
+            Err(error) => tracing::warn!(
+                path = %options.storage.display(),
+                "cannot use the file_storage directory, so the WAL is at the default path: {error}"
+            ),
+        }
+    }
+    Ok((open_wal(options, &options.storage, memory).await??, None))
+}
+
+async fn open_wal(
+    options: &RunOptions,
+    path: &Path,
+    memory: &MemoryBudget,
+) -> Result<Result<wal::Wal, wal::OpenError>, CommandError> {
+    let mut storage = wal::Options::new(path).within(memory.limit()).on_its_disk();
     storage.budget_bytes = options.storage_budget;
     storage.request_age = if options.repeat_window.is_zero() {
         engine::ingest::REQUEST_ID_WINDOW
@@ -397,14 +444,19 @@ async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wa
         options.repeat_window
     };
     let mut limits = wal::SharedDiskLimits::default();
-    limits.min_free = options.storage_min_free;
+    let is_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty());
+    limits.min_free = options
+        .storage_min_free
+        .or(is_pod.then_some(KUBERNETES_MIN_FREE));
     limits.default_budget_bytes = options.storage_default_budget;
     let open = move || wal::Wal::open_with_limits(storage, limits);
-    let wal = engine::task::run_blocking(open).await??;
-    if !options.dead_letter_max_age.is_zero() {
+    let opened = engine::task::run_blocking(open).await?;
+    if let Ok(wal) = &opened
+        && !options.dead_letter_max_age.is_zero()
+    {
         wal.expire_expendable_after(options.dead_letter_max_age);
     }
-    Ok(wal)
+    Ok(opened)
 }
 
 /// The process's signal streams. A signal that arrives between polls is not lost.

@@ -70,6 +70,75 @@ extensions: {{alloyengine: {{config: {{file: a.alloy}}, flags: {{server.http.lis
     assert!(directory.path().join("volume").is_dir());
 }
 
+#[tokio::test]
+async fn collector_file_keeps_its_wal_in_file_storage() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = async |name: &str, volume: &str, flags: &[&str]| {
+        let config = format!(
+            "--config=yaml:{PIPELINE}  extensions: [file_storage]
+extensions: {{file_storage: {{directory: {volume}}}}}"
+        );
+        let log = directory.path().join(format!("{name}.log"));
+        let process = tokio::process::Command::from(corten())
+            .args(["--server.http.listen-addr=127.0.0.1:0", &config])
+            .args(flags)
+            .current_dir(&directory)
+            .env("CORTEN_STORAGE_PATH", name)
+            .stderr(std::fs::File::create(&log).unwrap())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let read_log = || std::fs::read_to_string(&log).unwrap();
+        until("it is ready", async || read_log().contains("is ready")).await;
+        let warns = read_log().contains("cannot use the file_storage directory");
+        (process, warns)
+    };
+    let has_wal = |path: &str| directory.path().join(path).join("store").is_dir();
+
+    let (_first, warns) = start("first", "volume", &[]).await;
+    assert!(!warns && has_wal("volume/corten") && !has_wal("first"));
+
+    let (mut locked, warns) = start("locked", "volume", &[]).await;
+    assert!(warns && has_wal("locked"));
+    locked.kill().await.unwrap();
+    let (_existing, warns) = start("locked", "unused", &[]).await;
+    assert!(!warns && !has_wal("unused/corten"));
+
+    let (_unwritable, warns) = start("unwritable", "first.log", &[]).await;
+    assert!(warns && has_wal("unwritable"));
+
+    let (_explicit, _) = start("explicit", "unused", &["--storage.path=explicit"]).await;
+    assert!(has_wal("explicit") && !has_wal("unused/corten"));
+}
+
+#[tokio::test]
+async fn pod_leaves_part_of_a_shared_disk_free() {
+    let free_bytes = async |host: &str, flags: &[&str]| {
+        let variables = [("KUBERNETES_SERVICE_HOST", host)];
+        let collector = TestCollector::start_with("logging { }", flags, &variables).await;
+        let (_, status) = collector.gateway.get("/api/v0/status").await.unwrap();
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        status["disk"]["freeBytes"].as_u64().unwrap()
+    };
+    let disk = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+    // Other processes write to the disk meanwhile.
+    let tolerance = disk.f_blocks * disk.f_frsize / 20;
+
+    for (host, flags, equivalent) in [
+        ("127.0.0.1", &[][..], "--storage.min-free=16%"),
+        (
+            "127.0.0.1",
+            &["--storage.min-free=0%"],
+            "--storage.min-free=0%",
+        ),
+        ("", &[], "--storage.min-free=0%"),
+    ] {
+        let found = free_bytes(host, flags).await;
+        let expected = free_bytes("", &[equivalent]).await;
+        assert!(found.abs_diff(expected) < tolerance, "{host} {flags:?}");
+    }
+}
+
 /// `admin:sesame` and `ops:other`.
 const ADMIN_LOGIN: &str = "Basic YWRtaW46c2VzYW1l";
 const OPS_LOGIN: &str = "Basic b3BzOm90aGVy";
