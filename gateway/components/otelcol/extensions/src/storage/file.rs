@@ -35,7 +35,7 @@ pub struct Arguments {
     #[attr(default = true, unused = "the WAL creates its own directory")]
     create_directory: bool,
     /// The directory to import a Collector's unsent data from. Defaults to the directory that Alloy
-    /// uses under `--storage.path`. Corten writes nothing there.
+    /// uses under `--storage.path`. Corten does not modify the Collector's files.
     #[attr]
     directory: Option<String>,
     /// Permissions of a newly created directory.
