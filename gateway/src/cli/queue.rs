@@ -47,7 +47,7 @@ pub enum QueueCommand {
     /// Delete all pending data of the selected queues
     Drop(QueueChange),
     /// Move pending data to another destination of the same protocol. The target's
-    /// write_relabel_config is not applied to it
+    /// write_relabel_config is applied to it
     Move {
         #[command(flatten)]
         change: QueueChange,

@@ -114,7 +114,7 @@ pub struct EndpointBlock {
     /// Signs requests with AWS Signature Version 4.
     #[block]
     pub(super) sigv4: Option<Sigv4>,
-    /// Relabelling rules for the series sent to this endpoint. A rule that is added also applies to
+    /// Relabelling rules for the series sent to this endpoint. Of an edit, only appended rules apply to
     /// samples that are already queued.
     #[block(name = "write_relabel_config")]
     pub(super) write_relabel_configs: Vec<RuleBlock>,
