@@ -244,14 +244,21 @@ impl QueueAdmin {
         operation: &QueueOperation,
     ) -> Result<Vec<QueueContents>, QueueOperationError> {
         let mut sources = self.list(selector);
-        let is_exporter = |source: &QueueContents| exporter_type(&source.destination).is_some();
-        sources.retain(is_exporter);
+        // Nothing else frees the space of a stateful component that was removed.
+        let orphans = match operation {
+            QueueOperation::Drop => self.services.ledger().without_consumer(),
+            _ => Vec::new(),
+        };
+        let may_change = |source: &QueueContents| {
+            exporter_type(&source.destination).is_some() || orphans.contains(&source.destination)
+        };
+        sources.retain(may_change);
         // A queue without parked data still matches, like an empty one.
         let whole_queues = QueueSelector {
             parked: None,
             ..selector.clone()
         };
-        if sources.is_empty() && !self.list(&whole_queues).iter().any(is_exporter) {
+        if sources.is_empty() && !self.list(&whole_queues).iter().any(may_change) {
             return Err(QueueOperationError::NoMatch);
         }
 

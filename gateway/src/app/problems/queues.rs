@@ -7,7 +7,7 @@ use ui::units;
 
 use super::{LISTED_MAX, describe_parked};
 use crate::{
-    batch::{Signal, component_of, exact_name},
+    batch::{Signal, component_of, exact_name, exporter_type},
     delivery::DeadLetters,
     graph::{HealthState, NodeView},
     ledger::{LedgerAccount, ManualPause, QueueBacklog, QueueLag, RetryableFailure},
@@ -217,10 +217,13 @@ fn queues_without_consumer(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
     }
     let problems = stranded.into_iter().map(|(destination, items)| {
         let name = command_argument(destination, accounts);
+        let by_move = match exporter_type(destination) {
+            Some(_) => format!("`corten queue move {name} --to=DESTINATION --yes` or "),
+            None => String::new(),
+        };
         let message = format!(
             "the queue of {destination} has no consumer ({items} items queued); restore its \
-             configuration, or free its space with `corten queue move {name} --to=DESTINATION --yes` \
-             or `corten queue drop {name} --yes`"
+             configuration, or free its space with {by_move}`corten queue drop {name} --yes`"
         );
         NodeProblem::new(
             ProblemKind::NoConsumer,

@@ -347,7 +347,11 @@ async fn backlog_has_no_consumer_unless_only_the_label_changed() {
     expect_status(
         &gateway,
         1,
-        &["otlphttp.old has no consumer", " no consumer\n"],
+        &[
+            "otlphttp.old has no consumer",
+            "`corten queue drop otelcol.exporter.otlphttp.old --yes`",
+            " no consumer\n",
+        ],
     )
     .await;
     gateway.kill().await.unwrap();
