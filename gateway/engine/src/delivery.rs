@@ -27,6 +27,7 @@ mod pair;
 mod parking;
 mod partitioning;
 mod payload_format;
+mod peer_outboxes;
 mod permits;
 mod record;
 mod record_compression;
@@ -60,6 +61,7 @@ pub use operations::{
 };
 pub use partitioning::{first_log_time, first_sample_time, partition_record};
 pub use payload_format::{PayloadFamily, PayloadFormat};
+pub use peer_outboxes::PeerOutboxes;
 pub use record::{RecordError, describe, plain_length_of};
 pub use record_compression::compress_records;
 pub(crate) use record_compression::is_compressible;

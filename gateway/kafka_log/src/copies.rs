@@ -17,7 +17,7 @@ const SCAN_BYTES: usize = 1 << 20;
 /// How long a removal waits for a record before checking whether it was evicted.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-const MOVED: wal::Outcome<'static> = wal::Outcome::Dropped { reason: "moved" };
+pub(crate) const MOVED: wal::Outcome<'static> = wal::Outcome::Dropped { reason: "moved" };
 
 /// The attribute that the engine keeps when it parks a part of a record. Its last value applies.
 #[derive(Message)]

@@ -21,6 +21,7 @@ mod lag;
 mod log;
 mod metrics;
 mod order;
+mod outbox;
 mod progress;
 mod reader;
 mod settings;
@@ -29,4 +30,6 @@ mod window;
 mod writer;
 
 pub use log::KafkaLog;
-pub use settings::{KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
+pub use settings::{
+    KafkaLogSettings, LocalFallback, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name,
+};

@@ -22,8 +22,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    KafkaLogSettings, cursor::QueueHash, endpoints, lag, reader::TopicReader, topic::LogTopic,
-    writer,
+    KafkaLogSettings, cursor::QueueHash, endpoints, lag, outbox, reader::TopicReader,
+    topic::LogTopic, writer,
 };
 
 /// How often the readers are compared with the running destinations.
@@ -65,7 +65,7 @@ struct RunningReader {
     task: AbortHandle,
 }
 
-fn is_sampler(component: &str) -> bool {
+pub(crate) fn is_sampler(component: &str) -> bool {
     component_of(component)
         .rsplit('/')
         .next()
@@ -118,6 +118,7 @@ impl KafkaLog {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         self.stop.get_or_init(|| stop.clone());
         let mut tasks = JoinSet::new();
+        tasks.spawn(outbox::write_outboxes(self.clone(), stop.clone()));
         tokio::select! {
             () = stop.cancelled() => {}
             () = lag::report_periodically(&self) => {}
@@ -125,12 +126,6 @@ impl KafkaLog {
             () = self.supervise(&mut tasks, &stop) => {}
         }
         while tasks.join_next().await.is_some() {}
-    }
-
-    /// Whether a reload has removed or replaced the block. Its readers take some seconds to stop.
-    pub(crate) fn is_removed(&self) -> bool {
-        self.stop.get().is_some_and(CancellationToken::is_cancelled)
-            && !self.ctx.services().listeners().is_shutting_down()
     }
 
     /// The topic of a destination, unless it has none or its endpoints are not resolved yet.
@@ -340,8 +335,17 @@ impl KafkaLog {
 }
 
 impl SharedLog for KafkaLog {
-    fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>> {
-        Box::pin(self.write_staged(staged))
+    fn store<'a>(
+        &'a self,
+        staged: &'a mut StagedWrites,
+        can_wait: bool,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(self.write_staged(staged, can_wait))
+    }
+
+    fn is_removed(&self) -> bool {
+        self.stop.get().is_some_and(CancellationToken::is_cancelled)
+            && !self.ctx.services().listeners().is_shutting_down()
     }
 
     fn replicates(&self, queue: &str) -> bool {

@@ -8,6 +8,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use engine::{
     batch::{QueueKey, QueueLocation},
     delivery::{PayloadFamily, compress_records},
+    services::SharedLog,
 };
 use kafka::{
     KafkaError, PartitionEnd, PartitionId,

@@ -16,6 +16,17 @@ const TOPIC_BYTES_MAX: usize = 249;
 
 const HELD_SUFFIX: &str = "-held";
 
+/// The use of the local WAL while Kafka is unavailable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalFallback {
+    /// All data is refused.
+    Never,
+    /// The data of sources that cannot wait is queued, and written to Kafka later.
+    Outbox,
+    /// All data is queued, and delivered without passing through Kafka.
+    Deliver,
+}
+
 /// The settings of a [`KafkaLog`](crate::KafkaLog).
 #[derive(Clone, Debug)]
 pub struct KafkaLogSettings {
@@ -45,8 +56,8 @@ pub struct KafkaLogSettings {
     pub write_timeout: Duration,
     /// How long the partitions of a dead node stay unread.
     pub session_timeout: Duration,
-    /// Whether data goes to the local WAL when a write fails.
-    pub falls_back: bool,
+    /// The data that goes to the local WAL when a write fails.
+    pub fallback: LocalFallback,
     /// The undelivered bytes of a queue at which its further messages stay in Kafka.
     pub window_bytes: u64,
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc, time::Duration};
 use kafka::{KafkaError, admin::TopicAdmin};
 use parking_lot::Mutex;
 use tokio::{
-    sync::OnceCell,
+    sync::{OnceCell, Semaphore},
     time::{Instant, sleep},
 };
 use xxhash_rust::xxh64::xxh64;
@@ -20,6 +20,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time that brokers usually need to learn of a new topic.
 pub(crate) const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
+
+/// The outboxes that write to one topic at a time. It bounds their memory.
+const OUTBOX_WRITES: usize = 4;
 
 /// Why a topic cannot be written to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +45,8 @@ pub(crate) enum TopicError {
     },
     #[error("partition {0} has no leader or too few in-sync replicas")]
     Partition(i32),
+    #[error("older data is still in the local outbox")]
+    OutboxPending,
 }
 
 /// The properties of a topic that passed the checks.
@@ -71,6 +76,13 @@ pub(crate) struct TopicState {
     pub(crate) stays_local: bool,
 }
 
+impl TopicState {
+    /// Whether the last check or the last write failed.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.check_error.is_some() || self.write_error.is_some()
+    }
+}
+
 /// The topic of one destination.
 pub(crate) struct LogTopic {
     pub(crate) name: String,
@@ -78,6 +90,7 @@ pub(crate) struct LogTopic {
     pub(crate) counters: TopicCounters,
     pub(crate) window: Arc<QueueWindow>,
     pub(crate) state: Mutex<TopicState>,
+    pub(crate) outbox_writes: Semaphore,
     first_check: OnceCell<()>,
 }
 
@@ -100,6 +113,7 @@ impl LogTopic {
             counters: TopicCounters::new(ctx, name),
             window: Arc::new(QueueWindow::new(ctx.services().clone(), hash, window_bytes)),
             state: Mutex::default(),
+            outbox_writes: Semaphore::new(OUTBOX_WRITES),
             first_check: OnceCell::new(),
         }
     }
@@ -112,6 +126,13 @@ impl LogTopic {
         let error = error.or_else(|| state.read_error.clone());
         let error = error.or_else(|| state.held_errors.values().next().cloned())?;
         Some(format!("Kafka topic {:?}: {error}", self.name))
+    }
+
+    /// The layout from the last check that found the topic safe to write to.
+    pub(crate) fn writable_layout(&self) -> Result<TopicLayout, TopicError> {
+        let state = self.state.lock();
+        let error = || state.check_error.clone().unwrap_or(TopicError::Unchecked);
+        state.layout.ok_or_else(error)
     }
 
     /// Completes when the topic has been checked once.
@@ -127,10 +148,7 @@ impl LogTopic {
         let mut checked = Instant::now();
         loop {
             sleep(RETRY_INTERVAL).await;
-            let is_failing = {
-                let state = self.state.lock();
-                state.check_error.is_some() || state.write_error.is_some()
-            };
+            let is_failing = self.state.lock().is_unavailable();
             if is_failing || checked.elapsed() >= CHECK_INTERVAL {
                 self.check(log).await;
                 checked = Instant::now();

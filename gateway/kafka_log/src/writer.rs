@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use engine::{
     batch::{QueueKey, Refusal, RefusalKind, Signal, StagedWrites, offload},
     delivery::{PayloadFamily, compress_records, partition_record},
+    services::SharedLog,
 };
 use futures::future::join_all;
 use kafka::producer::{
@@ -14,10 +15,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::{
-    KafkaLog, KafkaLogSettings,
+    KafkaLog, KafkaLogSettings, LocalFallback,
     copies::CopyOrigin,
     envelope::Envelope,
-    log::family_of,
+    log::{family_of, is_sampler},
+    outbox,
     topic::{LogTopic, TopicError, TopicLayout},
 };
 
@@ -26,6 +28,12 @@ const SAMPLE_BYTES: usize = 512;
 
 /// How often a request checks whether the topic of its endpoint is known.
 const RESOLVE_POLL: Duration = Duration::from_millis(20);
+
+/// How long a source that cannot wait waits for Kafka, so that scrapes keep their interval.
+const SOURCE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The age of an outbox's oldest record above which new data joins it without waiting.
+const OUTBOX_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// Creates the producer that all requests share, so that their messages are batched.
 pub(crate) fn create_producer(settings: &KafkaLogSettings) -> Producer {
@@ -54,18 +62,23 @@ struct DestinationRecords {
 
 impl KafkaLog {
     /// Writes the records that belong in Kafka, and removes them from `staged`.
-    pub(crate) async fn write_staged(&self, staged: &mut StagedWrites) -> Result<(), Refusal> {
+    pub(crate) async fn write_staged(
+        &self,
+        staged: &mut StagedWrites,
+        can_wait: bool,
+    ) -> Result<(), Refusal> {
         if self.is_removed() {
             return Ok(());
         }
 
         // A refused request is retried whole. Topics that are likely to fail are written first, so
         // that the others do not get a copy from each retry.
+        let uses_outbox = !can_wait && self.settings.fallback == LocalFallback::Outbox;
         let destinations = self.take_records(staged).into_iter();
         let (failing, healthy) =
-            destinations.partition(|(destination, _)| self.is_failing(destination));
-        self.write_all(failing, staged).await?;
-        self.write_all(healthy, staged).await
+            destinations.partition(|(destination, _)| !uses_outbox && self.is_failing(destination));
+        self.write_all(failing, staged, uses_outbox).await?;
+        self.write_all(healthy, staged, uses_outbox).await
     }
 
     fn is_failing(&self, destination: &str) -> bool {
@@ -81,25 +94,32 @@ impl KafkaLog {
         &self,
         destinations: BTreeMap<String, DestinationRecords>,
         staged: &mut StagedWrites,
+        uses_outbox: bool,
     ) -> Result<(), Refusal> {
         let mut writes = Vec::new();
         for (destination, records) in &destinations {
-            writes.push(self.write(destination, records));
+            writes.push(self.write(destination, records, uses_outbox));
         }
         let results = join_all(writes).await;
 
-        for (result, group) in results.into_iter().zip(destinations.into_values()) {
-            let is_written = match result {
-                Err(refusal) if self.settings.falls_back && refusal.is_retryable() => false,
-                result => result?,
-            };
-            if !is_written {
-                staged.appends.extend(
-                    group
-                        .records
-                        .into_iter()
-                        .map(|(_, queue, record)| (queue, record)),
-                );
+        let falls_back = uses_outbox || self.settings.fallback == LocalFallback::Deliver;
+        for (result, (destination, group)) in results.into_iter().zip(destinations) {
+            match result {
+                Ok(true) => continue,
+                Err(refusal) if !(falls_back && refusal.is_retryable()) => return Err(refusal),
+                Ok(false) | Err(_) => {}
+            }
+            for (key, mut queue, record) in group.records {
+                // A sampler decides these traces here, and its output waits for Kafka.
+                if uses_outbox && !is_sampler(&destination)
+                    || outbox::find_pending(self, &destination, &key).is_some()
+                {
+                    let opened = outbox::open(self, &destination, &key).await;
+                    queue = opened.map_err(|error| {
+                        Refusal::unavailable("log_unavailable", error.to_string())
+                    })?;
+                }
+                staged.appends.push((queue, record));
             }
         }
         Ok(())
@@ -131,9 +151,29 @@ impl KafkaLog {
     }
 
     /// Returns false if the records belong in the local WAL.
-    async fn write(&self, destination: &str, group: &DestinationRecords) -> Result<bool, Refusal> {
+    async fn write(
+        &self,
+        destination: &str,
+        group: &DestinationRecords,
+        uses_outbox: bool,
+    ) -> Result<bool, Refusal> {
+        let outboxes = group.records.iter();
+        let outboxes =
+            outboxes.filter_map(|(key, ..)| outbox::find_pending(self, destination, key));
+        let outboxes: Vec<_> = outboxes.collect();
+        // An outbox that is nearly written is awaited, because it would otherwise never get empty.
+        let is_behind = |outbox: &wal::Queue| outbox.oldest_age_max() > Some(OUTBOX_LAG_MAX);
+        let timeout = if !uses_outbox {
+            self.settings.write_timeout
+        } else if outboxes.iter().any(is_behind) {
+            Duration::ZERO
+        } else {
+            SOURCE_WAIT_MAX
+        };
+        let deadline = Instant::now() + timeout;
+
         let topic = self
-            .wait_for_topic(destination)
+            .wait_for_topic(destination, deadline)
             .await
             .ok_or_else(kafka_unavailable)?;
         if topic.state.lock().stays_local {
@@ -146,40 +186,73 @@ impl KafkaLog {
             tracing::debug!(topic = topic.name, "failed to write to Kafka: {error}");
             kafka_unavailable()
         };
-        let layout = self.writable_layout(&topic).map_err(unavailable)?;
-        let family = group.family;
-        let mut messages = Vec::new();
-        for (key, _, record) in &group.records {
-            let mut parts = if key.signal == Signal::Metrics
-                || family == PayloadFamily::Loki
-                || topic.feeds_sampler
-                || self.settings.splits_unordered
-            {
-                split_record(family, key.signal, record.clone(), layout).await?
-            } else {
-                vec![(
-                    sample_hash(&record.payload) % layout.partitions,
-                    record.clone(),
-                )]
-            };
-            // Kafka's own compression does better on uncompressed records.
-            if self.settings.compression == "none" {
-                compress_records(parts.iter_mut().map(|(_, part)| part).collect(), 0).await;
-            }
-            for (partition, part) in parts {
-                messages.extend(encode_messages(family, key, &part, partition, layout)?);
+        let layout = topic.writable_layout().map_err(unavailable)?;
+        // Data that can be queued locally must not wait for the timeout on every request.
+        let write_error = topic.state.lock().write_error.clone();
+        if let Some(error) = write_error
+            && (uses_outbox || self.settings.fallback == LocalFallback::Deliver)
+        {
+            return Err(unavailable(error.into()));
+        }
+        for outbox in &outboxes {
+            if !outbox::wait_until_written(outbox, deadline).await {
+                return Err(unavailable(TopicError::OutboxPending));
             }
         }
-        let result = self.producer.write(&[(topic.name.clone(), messages)]).await;
-        topic.state.lock().write_error = result.clone().err();
+
+        let mut messages = Vec::new();
+        for (key, _, record) in &group.records {
+            let parts = self.encode(&topic, layout, group.family, key, record, uses_outbox);
+            messages.extend(parts.await?);
+        }
+        let messages = [(topic.name.clone(), messages)];
+        let timeout = timeout.max(SOURCE_WAIT_MAX);
+        let result = self.producer.write_within(&messages, timeout).await;
+        // A short timeout proves no failure. The outbox repeats the write with the full one.
+        if !uses_outbox || is_sampler(destination) {
+            topic.state.lock().write_error = result.clone().err();
+        }
         result.map_err(|error| unavailable(error.into()))?;
         topic.counters.written.inc_by(items);
         Ok(true)
     }
 
+    /// Splits a record over the partitions of a topic.
+    pub(crate) async fn encode(
+        &self,
+        topic: &LogTopic,
+        layout: TopicLayout,
+        family: PayloadFamily,
+        key: &QueueKey,
+        record: &wal::Record,
+        uses_outbox: bool,
+    ) -> Result<Vec<ProducerMessage>, Refusal> {
+        let mut parts = if key.signal == Signal::Metrics
+            || family == PayloadFamily::Loki
+            || topic.feeds_sampler
+            || self.settings.splits_unordered
+        {
+            split_record(family, key.signal, record.clone(), layout).await?
+        } else {
+            vec![(
+                sample_hash(&record.payload) % layout.partitions,
+                record.clone(),
+            )]
+        };
+        // Kafka's own compression does better on uncompressed records. But the WAL compresses an outbox,
+        // and the producer recognises a repeated write only if its bytes are the same.
+        if self.settings.compression == "none" || uses_outbox && parts.len() == 1 {
+            compress_records(parts.iter_mut().map(|(_, part)| part).collect(), 0).await;
+        }
+        let mut messages = Vec::new();
+        for (partition, part) in parts {
+            messages.extend(encode_messages(family, key, &part, partition, layout)?);
+        }
+        Ok(messages)
+    }
+
     /// Waits until the topic of a destination is known and has been checked once.
-    async fn wait_for_topic(&self, destination: &str) -> Option<Arc<LogTopic>> {
-        let deadline = Instant::now() + self.settings.write_timeout;
+    async fn wait_for_topic(&self, destination: &str, deadline: Instant) -> Option<Arc<LogTopic>> {
         loop {
             if let Some(topic) = self.topic_of(destination) {
                 // A timeout leaves the layout unset.
@@ -187,21 +260,12 @@ impl KafkaLog {
                 return Some(topic);
             }
             if Instant::now() >= deadline
-                || self.settings.falls_back && self.endpoints_error.lock().is_some()
+                || self.settings.fallback == LocalFallback::Deliver
+                    && self.endpoints_error.lock().is_some()
             {
                 return None;
             }
             sleep(RESOLVE_POLL).await;
-        }
-    }
-
-    fn writable_layout(&self, topic: &LogTopic) -> Result<TopicLayout, TopicError> {
-        let state = topic.state.lock();
-        match (&state.write_error, state.layout) {
-            // Clients must not wait for the timeout on every request during an outage.
-            (Some(error), _) if self.settings.falls_back => Err(error.clone().into()),
-            (_, Some(layout)) => Ok(layout),
-            (_, None) => Err(state.check_error.clone().unwrap_or(TopicError::Unchecked)),
         }
     }
 }

@@ -14,7 +14,9 @@ use std::{
 
 use engine::graph::{self, ComponentContext, ComponentError};
 use kafka::{IDLE_TIMEOUT, sasl::SaslMechanism};
-use kafka_log::{KafkaLog, KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
+use kafka_log::{
+    KafkaLog, KafkaLogSettings, LocalFallback, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name,
+};
 use kafka_support::{
     blocks::{AuthenticationBlock, access, tls_warnings},
     check_brokers,
@@ -48,9 +50,10 @@ pub struct Arguments {
     /// The `min.insync.replicas` of new topics. Corten does not write to a topic with a lower value.
     #[attr(default = 2)]
     min_insync_replicas: u16,
-    /// The handling of data that cannot be written to Kafka.
-    #[attr(default = UnavailablePolicy::Backpressure)]
-    on_unavailable: UnavailablePolicy,
+    /// The handling of data that cannot be written to Kafka. If unset, clients get a retryable error,
+    /// and the data of sources that cannot wait is queued locally until Kafka returns.
+    #[attr]
+    on_unavailable: Option<UnavailablePolicy>,
     /// Splits OTLP traces by trace ID and OTLP logs by resource, so that one node delivers each.
     /// This costs CPU time. Metrics and Loki streams are always split, because their order matters.
     #[attr(default = false)]
@@ -209,9 +212,10 @@ impl graph::Component for Component {
             splits_unordered: arguments.partition_logs_and_traces,
             write_timeout: arguments.write_timeout,
             session_timeout: arguments.session_timeout,
-            falls_back: match arguments.on_unavailable {
-                UnavailablePolicy::Backpressure => false,
-                UnavailablePolicy::LocalWal => true,
+            fallback: match arguments.on_unavailable {
+                None => LocalFallback::Outbox,
+                Some(UnavailablePolicy::Backpressure) => LocalFallback::Never,
+                Some(UnavailablePolicy::LocalWal) => LocalFallback::Deliver,
             },
             window_bytes: arguments.window_size.bytes(),
         };

@@ -29,6 +29,10 @@ pub enum QueueLocation {
 }
 
 impl QueueLocation {
+    /// The queue for data that has yet to be written to a shared log. It is an inherited queue, so a
+    /// node without such a log delivers it before newer data.
+    pub const OUTBOX: Self = Self::Inherited(u64::MAX);
+
     /// The location of the queue with this name.
     pub fn from_queue_name(name: &str) -> Self {
         Self::split(name).0

@@ -19,10 +19,18 @@ use super::{Refusal, StagedWrites};
 /// A log that all nodes of a tier write to and read from.
 pub trait SharedLog: Send + Sync {
     /// Stores records durably and removes them from `staged`. The others go to the local WAL.
+    /// `can_wait` is false if the data is lost when it is refused.
     ///
     /// # Errors
     /// If the client must retry. Some of the records may be stored.
-    fn store<'a>(&'a self, staged: &'a mut StagedWrites) -> BoxFuture<'a, Result<(), Refusal>>;
+    fn store<'a>(
+        &'a self,
+        staged: &'a mut StagedWrites,
+        can_wait: bool,
+    ) -> BoxFuture<'a, Result<(), Refusal>>;
+
+    /// Whether a reload has removed the log, which takes some seconds to stop.
+    fn is_removed(&self) -> bool;
 
     /// Whether the data of this WAL queue passes through the log.
     fn replicates(&self, queue: &str) -> bool;
@@ -127,6 +135,12 @@ impl SharedLogSlot {
             .is_some_and(|shared_log| shared_log.replicates(queue))
     }
 
+    /// Whether a log takes the records of the [outboxes](super::QueueLocation::OUTBOX).
+    pub(crate) fn reads_outboxes(&self) -> bool {
+        self.get()
+            .is_some_and(|shared_log| !shared_log.is_removed())
+    }
+
     pub(crate) fn unread(&self, queue: &str) -> Option<UnreadData> {
         self.get()?.unread(queue)
     }
@@ -145,7 +159,7 @@ impl SharedLogSlot {
         staged
             .appends
             .extend(records.into_iter().map(|record| (queue.clone(), record)));
-        let stored = shared_log.store(&mut staged).await;
+        let stored = shared_log.store(&mut staged, true).await;
         stored.map_err(|refusal| wal::CommitError::Unavailable(refusal.to_string()))?;
         Ok(staged
             .appends

@@ -315,6 +315,12 @@ impl QueueSender {
                 continue;
             };
             let location = batch::QueueLocation::from_queue_name(&stats.name);
+            if location == batch::QueueLocation::OUTBOX
+                && *owner == *name
+                && self.ctx.services().shared_log().reads_outboxes()
+            {
+                continue;
+            }
             if location.is_inherited() || location.is_bypassed() {
                 additional.push(((Arc::from(owner), key.clone()), location));
             }

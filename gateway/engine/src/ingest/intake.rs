@@ -456,7 +456,8 @@ impl Intake {
         };
         if let Some(shared_log) = self.services.shared_log().get() {
             let appends = staged.appends.len();
-            shared_log.store(&mut staged).await?;
+            let can_wait = self.backpressure != Backpressure::Skip;
+            shared_log.store(&mut staged, can_wait).await?;
             if staged.appends.len() != appends {
                 staged.forget_copies();
             }

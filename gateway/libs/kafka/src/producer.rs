@@ -102,13 +102,25 @@ impl Producer {
     /// If any record fails or is not acknowledged in time. The others may be written, and are then
     /// skipped if the write is retried.
     pub async fn write(&self, topics: &[(String, Vec<ProducerMessage>)]) -> Result<(), KafkaError> {
+        self.write_within(topics, self.options.timeout).await
+    }
+
+    /// Like [`Producer::write`], with another timeout.
+    ///
+    /// # Errors
+    /// As [`Producer::write`].
+    pub async fn write_within(
+        &self,
+        topics: &[(String, Vec<ProducerMessage>)],
+        timeout: Duration,
+    ) -> Result<(), KafkaError> {
         let mut records = Vec::new();
         for (topic, messages) in topics {
             records.extend(messages.iter().map(|message| (topic.as_str(), message)));
         }
         loop {
             let client = self.client()?;
-            let result = self.attempt(&client, &records).await;
+            let result = self.attempt(&client, &records, timeout).await;
             // A failure that changed the properties says nothing about the records.
             if result.is_ok() || *self.properties.lock() == client.properties {
                 return result;
@@ -136,9 +148,9 @@ impl Producer {
         &self,
         client: &ProducerClient,
         records: &[(&str, &ProducerMessage)],
+        timeout: Duration,
     ) -> Result<(), KafkaError> {
         let mut deliveries = Vec::with_capacity(records.len());
-        let timeout = self.options.timeout;
         let waited = tokio::time::timeout(timeout, async {
             for (topic, message) in records {
                 let earlier = self.unfinished.lock().claim(topic, message);

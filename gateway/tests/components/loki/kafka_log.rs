@@ -116,6 +116,125 @@ async fn unreplicated_topic_causes_backpressure_or_fallback() {
     }
 }
 
+/// Adds a source that cannot wait.
+fn with_udp_source(config: &str, port: u16) -> String {
+    format!(
+        r#"{config}
+        loki.source.gelf "udp" {{
+            listen_address = "127.0.0.1:{port}"
+            forward_to = [loki.write.out.receiver]
+        }}"#
+    )
+}
+
+/// Sends the line `line-NUMBER`, and waits until the source has counted that many items with `outcome`.
+async fn send_datagram(gateway: &ReceiverGateway, port: u16, number: usize, outcome: &str) {
+    let series = format!(
+        r#"corten_ledger_items_total{{component="loki.source.gelf.udp",signal="logs",tenant="",{outcome}}} {number}"#
+    );
+    let message =
+        json!({ "version": "1.1", "host": "a", "short_message": format!("line-{number}") });
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket
+        .send_to(message.to_string().as_bytes(), ("127.0.0.1", port))
+        .unwrap();
+    assert!(gateway.wait_for_text("/metrics", &series).await, "{series}");
+}
+
+const ACCEPTED: &str = r#"outcome="accepted",reason="""#;
+
+/// Waits for the lines 1 to `count`, and checks their order.
+async fn expect_datagrams(loki: &Loki, count: usize) {
+    loki.until_lines(count).await;
+    let entries = loki.stream("", r#"{job="loki.source.gelf.udp"}"#);
+    assert_eq!(entries.len(), count);
+    for (number, (_, line, _)) in (1..).zip(&entries) {
+        assert!(line.contains(&format!("line-{number}")), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn datagrams_of_an_outage_survive_a_kill_and_reach_kafka_in_order() {
+    let (loki, address) = Loki::start().await;
+    let mock = MockCluster::new(2).unwrap();
+    mock.create_topic("lines", 3, 2).unwrap();
+    let port = free_port();
+    let config = with_udp_source(&config(&address, &mock.bootstrap_servers(), ""), port);
+    let disk = tempfile::tempdir().unwrap();
+
+    for broker in [1, 2] {
+        mock.broker_down(broker).unwrap();
+    }
+    let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+    for number in 1..=3 {
+        send_datagram(&gateway, port, number, ACCEPTED).await;
+    }
+    gateway.kill().await;
+    let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+    send_datagram(&gateway, port, 4, ACCEPTED).await;
+    assert!(
+        gateway
+            .wait_for_text("/api/v0/queues", r#""items":4"#)
+            .await
+    );
+
+    for broker in [1, 2] {
+        mock.broker_up(broker).unwrap();
+    }
+    for number in 5..=6 {
+        send_datagram(&gateway, port, number, ACCEPTED).await;
+    }
+    expect_datagrams(&loki, 6).await;
+    let read = r#"corten_kafka_log_read_items_total{component_id="kafka_log",topic="lines"} 6"#;
+    assert!(gateway.wait_for_text("/metrics", read).await);
+
+    // The first write of this outage stays with the producer, and must not be repeated.
+    for broker in [1, 2] {
+        mock.broker_down(broker).unwrap();
+    }
+    for number in 7..=8 {
+        send_datagram(&gateway, port, number, ACCEPTED).await;
+    }
+    for broker in [1, 2] {
+        mock.broker_up(broker).unwrap();
+    }
+    send_datagram(&gateway, port, 9, ACCEPTED).await;
+    expect_datagrams(&loki, 9).await;
+}
+
+#[tokio::test]
+async fn outbox_is_delivered_first_without_the_block() {
+    let (loki, address) = Loki::start().await;
+    let port = free_port();
+    let brokers = format!("127.0.0.1:{}", free_port());
+    let config = with_udp_source(&config(&address, &brokers, ""), port);
+    let disk = tempfile::tempdir().unwrap();
+    let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+    for number in 1..=2 {
+        send_datagram(&gateway, port, number, ACCEPTED).await;
+    }
+    gateway.kill().await;
+
+    let without_block = &config[config.find("loki.source.api").unwrap()..];
+    let gateway = ReceiverGateway::start(disk.path(), without_block, free_port()).await;
+    send_datagram(&gateway, port, 3, ACCEPTED).await;
+    expect_datagrams(&loki, 3).await;
+}
+
+#[tokio::test]
+async fn explicit_backpressure_refuses_datagrams() {
+    let (_loki, address) = Loki::start().await;
+    let mock = MockCluster::new(1).unwrap();
+    mock.create_topic("lines", 1, 1).unwrap();
+    let port = free_port();
+    let settings = r#"on_unavailable = "backpressure""#;
+    let config = with_udp_source(&config(&address, &mock.bootstrap_servers(), settings), port);
+    let disk = tempfile::tempdir().unwrap();
+    let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+    let refused = r#"outcome="refused",reason="kafka_unavailable""#;
+    send_datagram(&gateway, port, 1, refused).await;
+}
+
 #[tokio::test]
 async fn dead_letters_and_the_backlog_of_an_edited_endpoint_survive_the_loss_of_the_disk() {
     let (loki, address) = Loki::start().await;

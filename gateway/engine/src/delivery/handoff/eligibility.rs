@@ -2,7 +2,7 @@
 
 use super::HandoffPurpose;
 use crate::{
-    batch::{QueueKey, Signal, exporter_type},
+    batch::{QueueKey, QueueLocation, Signal, exporter_type},
     services::Services,
 };
 
@@ -21,6 +21,10 @@ pub(super) fn is_eligible(services: &Services, purpose: HandoffPurpose, queue: &
     }
     if purpose == HandoffPurpose::Shutdown {
         return true;
+    }
+    // A peer would deliver it ahead of the older data in the shared log.
+    if QueueLocation::from_queue_name(queue) == QueueLocation::OUTBOX {
+        return false;
     }
 
     // Other nodes wait for ordered samples, and continue the work of stateful components.
