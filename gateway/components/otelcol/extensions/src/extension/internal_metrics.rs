@@ -204,7 +204,7 @@ impl Component {
         let Some(output) = &self.arguments.output else {
             return std::future::pending().await;
         };
-        let intake = Intake::new(&self.ctx);
+        let intake = Intake::new(&self.ctx).without_backpressure();
         let outputs = output.outputs(&self.ctx);
         loop {
             tokio::time::sleep(self.arguments.push_interval).await;

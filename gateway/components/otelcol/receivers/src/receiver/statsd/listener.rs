@@ -54,7 +54,8 @@ impl StatsdListener {
                 .for_signal(Signal::Metrics)
                 .clone(),
         )
-        .for_default_tenant();
+        .for_default_tenant()
+        .without_backpressure();
         Ok(Self {
             aggregator: Mutex::new(StatsdAggregator::new(arguments, output.buffer_charge())?),
             context: ListenerContext {
