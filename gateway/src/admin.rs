@@ -46,7 +46,7 @@ pub use auth::warn_if_unprotected;
 pub use live::MARK;
 pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
-use self::auth::{AccessPolicy, RELOAD_PATH};
+use self::auth::AccessPolicy;
 pub(crate) use self::support::hide_inline_settings;
 use crate::telemetry::redact;
 use crate::{
@@ -96,7 +96,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         // UI.
         prefix => Router::new()
             .nest(prefix, alloy_api().merge(corten_api()))
-            .route(&format!("{prefix}{RELOAD_PATH}"), post(reload_config)),
+            .route(&format!("{prefix}/-/reload"), post(reload_config)),
     };
     let ui_routes: Router = ui_api
         .merge(pages::router(app.clone(), prefix))
@@ -114,7 +114,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         })
         .route("/-/ready", get(serve_readiness))
         .route("/-/healthy", get(serve_health))
-        .route(RELOAD_PATH, reloading)
+        .route("/-/reload", reloading)
         .route(
             "/-/support",
             if has_support {

@@ -31,7 +31,7 @@ const EXPORTER_PATHS: &str = "/api/v0/component/";
 
 /// The only change that needs no login. It takes no input from the client, and sidecars that watch
 /// the configuration request it.
-pub(super) const RELOAD_PATH: &str = "/-/reload";
+const RELOAD_PATH: &str = "/-/reload";
 
 /// Why a change is refused while no user is configured.
 const NO_LOGIN: &str = "this request needs a login, because other hosts can reach the admin server: \

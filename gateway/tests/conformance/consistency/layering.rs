@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 /// Each module, with the modules that it may depend on.
 const LAYERS: &[(&str, &[&str])] = &[
     ("batch", &[]),
-    ("discovery", &["relabel", "telemetry"]),
+    ("discovery", &["relabel", "telemetry", "text"]),
     ("error", &[]),
     ("panic", &[]),
     ("relabel", &[]),
@@ -13,6 +13,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("states", &[]),
     ("task", &[]),
     ("telemetry", &[]),
+    ("text", &[]),
     ("trace_tracker", &["batch", "ledger"]),
     ("net", &["batch", "states", "telemetry"]),
     ("cluster", &["batch", "net", "panic", "telemetry"]),
@@ -29,6 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "storage",
             "telemetry",
             "tenancy",
+            "text",
             "trace_tracker",
         ],
     ),
