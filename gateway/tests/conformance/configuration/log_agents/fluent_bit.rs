@@ -59,7 +59,9 @@ async fn store_one_line(directory: &Path, components: &str, queue: &str) {
     test_support::eventually(async || {
         let (_, metrics) = gateway.get("/metrics").await.unwrap();
         metrics.lines().any(|line| {
-            line.starts_with("corten_queue_items{") && line.contains(queue) && line.ends_with(" 1")
+            line.starts_with("corten_queue_items{")
+                && line.contains(queue)
+                && line.ends_with(" 1.0")
         })
     })
     .await;
