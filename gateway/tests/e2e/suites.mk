@@ -79,6 +79,7 @@ edge:               optimised ; $(PYTHON) $(E2E)/edge/measure.py $(CORTEN) $(ARG
 elastic:            tested    ; $(E2E)/prometheus/run $(TESTED) elastic
 handoff-faults:     tested    ; $(E2E)/prometheus/run $(TESTED) handoff-faults
 kafka:              tested    ; $(E2E)/kafka/run $(TESTED)
+kafka-outage:       tested    ; $(E2E)/kafka/run-log outage $(TESTED)
 kafka-queues:       tested    ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
 kafka-recovery:     tested    ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
 kafka-release:      optimised ; $(E2E)/kafka/run $(CORTEN)
