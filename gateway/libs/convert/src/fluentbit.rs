@@ -157,13 +157,7 @@ fn label_plugins<'a>(root: &'a Directive, kind: &str) -> Vec<LabelledPlugin<'a>>
     }
 
     if labelled.is_empty() {
-        // An empty file is what an interrupted write leaves, so it must not replace a pipeline.
-        let level = if root.children.is_empty() {
-            DiagnosticLevel::Error
-        } else {
-            DiagnosticLevel::Inexact
-        };
-        root.report(level, &format!("the file has no {kind}"));
+        root.report(DiagnosticLevel::Inexact, &format!("the file has no {kind}"));
     }
     labelled
 }

@@ -111,6 +111,27 @@ fn approximations_fail_a_conversion_but_still_run() {
             "not opened",
         ),
         ("[OUTPUT];Name loki;Match *;AWS_Auth false", "`aws_auth`"),
+        ("[FILTER];Name grep;Match *;Regex log ^[^[]", "Go syntax"),
+        (
+            "Parser p;[PARSER];Name p;Format regex;Regex (?<a>[^[]*)",
+            "Go syntax",
+        ),
+        ("[OUTPUT];Name loki;Match *;TLS maybe", "which is `off`"),
+        ("[INPUT];Name tail", "no `path`"),
+        ("[FILTER];Name parser;Match *;Key_Name log", "no `parser`"),
+        (
+            "[FILTER];Name parser;Match *;Parser json",
+            "`log` is parsed",
+        ),
+        ("[OUTPUT];Name loki;Match *;Line_Format a", "lines are JSON"),
+        (
+            "[OUTPUT];Name loki;Match *;Labels ${UNSET:-a=b}",
+            "read now",
+        ),
+        (
+            "[OUTPUT];Name loki;Match *;Label_Keys $a[0];Remove_Keys $b[0]",
+            "array index",
+        ),
     ] {
         let source = format!("{TAIL};{sections};{LOKI}");
         run(&source);
@@ -124,8 +145,6 @@ fn approximations_fail_a_conversion_but_still_run() {
 #[test]
 fn files_that_would_expose_or_lose_data_do_not_run() {
     for source in [
-        String::new(),
-        format!("{TAIL};{LOKI};TLS yes please"),
         format!("{TAIL};Tag app.*;[FILTER];Name lua;Match app.var.*;{LOKI}"),
         format!(
             "{TAIL};[FILTER];Name rewrite_tag;Match *;Rule $a b new true;[FILTER];Name lua;Match new;{LOKI}"
@@ -133,6 +152,38 @@ fn files_that_would_expose_or_lose_data_do_not_run() {
         "[INPUT];Name node_exporter_metrics;[OUTPUT];Name prometheus_exporter".to_owned(),
     ] {
         assert_eq!(convert(&source).runnable(false), None, "{source}");
+    }
+}
+
+#[test]
+fn empty_file_runs_without_components() {
+    for source in ["", " ;", "# none"] {
+        assert!(!run(source).contains('{'), "{source}");
+        assert_eq!(convert(source).accepted(false), None, "{source}");
+    }
+}
+
+#[test]
+fn node_name_limits_only_the_pods_of_local_logs() {
+    for (input, is_local) in [(TAIL, true), ("[INPUT];Name forward", false)] {
+        let text = run(&format!("{input};[FILTER];Name kubernetes;Match *;{LOKI}"));
+        assert_eq!(text.contains(r#"sys.env("NODE_NAME")"#), is_local, "{text}");
+    }
+}
+
+#[test]
+fn path_identifies_the_pod_if_the_tag_does_not() {
+    for (tag, uses_path) in [("kube", true), ("kube.*", false)] {
+        let text = run(&format!(
+            "[INPUT];Name tail;Tag {tag};Path /none/var/log/containers/*.log;\
+             [FILTER];Name kubernetes;Match kube*;{LOKI}"
+        ));
+        for part in [
+            r#""fluent.unparsed", "log.file.path"])"#,
+            r#"ExtractPatterns(Concat(Split(attributes["log.file.path"]"#,
+        ] {
+            assert_eq!(text.contains(part), uses_path, "{part} in {text}");
+        }
     }
 }
 

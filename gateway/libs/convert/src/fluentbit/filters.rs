@@ -118,9 +118,16 @@ fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
 }
 
 fn convert_parser(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
-    filter.required("parser");
+    if filter.text("parser").is_none_or(str::is_empty) {
+        let message = "the `parser` filter is ignored: it has no `parser`";
+        return filter.skip(DiagnosticLevel::Inexact, message);
+    }
     filter.ignore("unescape_key", "Fluent Bit ignores it too");
-    let key = filter.required("key_name");
+    let key = filter.constant("key_name").filter(|key| !key.is_empty());
+    let key = key.unwrap_or_else(|| {
+        filter.approximate("key_name", "it is missing, so the field `log` is parsed");
+        "log"
+    });
     let field = record_field(filter, "key_name", key);
     let record = parsers::add_parse_statements(root, filter, &field.path(), group);
     let is_parsed = format!("{record} != nil");

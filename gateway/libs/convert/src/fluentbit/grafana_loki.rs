@@ -38,13 +38,10 @@ pub(super) fn convert(
     }
     group.drop_if("Len(body) == 0");
 
-    let is_json = output
-        .constant("lineformat")
-        .is_none_or(|format| format.eq_ignore_ascii_case("json"));
+    let is_json = super::loki::writes_json(output, "lineformat");
     let line = group.variable(&[if is_json {
         "String(FluentExpandJSON(body))"
     } else {
-        output.require("lineformat", "key_value");
         output.approximate("lineformat", "nested values are written as JSON");
         r#"ToKeyValueString(body, "=", " ", true)"#
     }]);

@@ -1,8 +1,9 @@
 //! Converts the `[INPUT]` sections that produce logs.
 
-use super::settings::{is_on, plugin_name, reject_plugin};
+use super::settings::{is_on, plugin_name, reject_plugin, split_list};
 use super::{
-    LabelledPlugin, kafka, kubernetes_events, metrics::SignalRouter, otlp, parsers, tags, tail,
+    LabelledPlugin, kafka, kubernetes, kubernetes_events, metrics::SignalRouter, otlp, parsers,
+    tags, tail,
 };
 use crate::{
     body::{BlockBody, quote},
@@ -28,6 +29,10 @@ pub(super) fn convert(
     let tag = ottl_literal(&tags::input_tag(plugin, "logs"));
     match name.as_str() {
         "opentelemetry" => return otlp::convert_input(plugin, &tag, next, router, components),
+        "tail" if split_list(input.text("path").unwrap_or_default()).is_empty() => {
+            let message = "the `tail` input is ignored: it has no `path`";
+            return input.skip(DiagnosticLevel::Inexact, message);
+        }
         "forward" if input.text("tag").is_none() => {}
         "http" => {
             group.push(format!(r#"replace_pattern({TAG}, "[^A-Za-z0-9_.]", "_")"#));
@@ -87,7 +92,12 @@ pub(super) fn convert(
         }
         _ => return reject_plugin(input, "keep it in a Fluent Bit that forwards to Corten"),
     };
-    group.push(r#"keep_keys(attributes, ["fluent.tag", "fluent.drop", "fluent.unparsed"])"#);
+    let mut keys = vec!["fluent.tag", "fluent.drop", "fluent.unparsed"];
+    if kubernetes::needs_path(root, plugin) {
+        keys.push("log.file.path");
+    }
+    let keys: Vec<_> = keys.into_iter().map(quote).collect();
+    group.push(format!("keep_keys(attributes, [{}])", keys.join(", ")));
 
     let next = components.add_statements(&format!("{label}_input"), &[group], next);
     if component.starts_with("loki.") {

@@ -1,16 +1,60 @@
 //! Converts the `kubernetes` filter, whose metadata is nearly that of Fluentd's.
 
-use super::settings::{is_on, match_condition};
+use super::settings::{is_on, match_condition, plugin_name};
+use super::{LabelledPlugin, metrics, tags::InputTags, tail};
 use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, member_path},
+        kubernetes::{NODE_NAME, PodLookup, add_metadata},
+        statements::{StatementGroup, TAG, member_path},
     },
     report::DiagnosticLevel,
 };
 
 const POD: &str = r#"body["kubernetes"]"#;
+
+/// Only for local logs, because the chart also sets `NODE_NAME` in a gateway.
+const AGENT_NODE_NAME: &str = r#"coalesce(sys.env("K8S_NODE_NAME"), sys.env("NODE_NAME"))"#;
+
+/// Whether a `kubernetes` filter needs the paths of an input's records to identify their pods.
+pub(super) fn needs_path(root: &Directive, input: &LabelledPlugin<'_>) -> bool {
+    tail::tag_lacks_container(input.settings)
+        && root.sections(&["filter"]).into_iter().any(|filter| {
+            plugin_name(filter) == "kubernetes" && InputTags::of_logs(input).may_match(filter)
+        })
+}
+
+fn describe_lookup(root: &Directive, filter: &Directive) -> PodLookup {
+    let mut inputs = super::label_plugins(root, "input");
+    inputs.retain(|input| {
+        !metrics::is_input(input.settings) && InputTags::of_logs(input).may_match(filter)
+    });
+
+    let mut names = vec![TAG.to_owned()];
+    if inputs.iter().any(|input| needs_path(root, input)) {
+        names.push(format!(r#"Concat(Split({}, "/"), ".")"#, tail::FILE_PATH));
+    }
+
+    let is_agent = !inputs.is_empty()
+        && inputs
+            .iter()
+            .all(|input| matches!(plugin_name(input.settings).as_str(), "tail" | "systemd"));
+    let (node, variable) = if is_agent {
+        (AGENT_NODE_NAME, "`K8S_NODE_NAME` or `NODE_NAME`")
+    } else {
+        (NODE_NAME, "`K8S_NODE_NAME`")
+    };
+    filter.report(
+        DiagnosticLevel::Warning,
+        &format!("set the environment variable {variable} to watch only this node's pods"),
+    );
+    PodLookup {
+        condition: match_condition(filter),
+        names,
+        node,
+    }
+}
 
 pub(super) fn convert(
     root: &Directive,
@@ -24,10 +68,7 @@ pub(super) fn convert(
         DiagnosticLevel::Inexact,
         "records lack `container_image` and `container_hash`",
     );
-    filter.report(
-        DiagnosticLevel::Warning,
-        "set the environment variable `K8S_NODE_NAME` to watch only this node's pods",
-    );
+    let pods = describe_lookup(root, filter);
     if filter
         .constant("kube_tag_prefix")
         .is_some_and(|prefix| !prefix.ends_with("var.log.containers."))
@@ -82,7 +123,7 @@ pub(super) fn convert(
     ] {
         lookup.push_parameter(key.to_owned(), value.to_owned(), filter.line);
     }
-    crate::fluentd::kubernetes::add_metadata(&lookup, match_condition(filter), next, components)
+    add_metadata(&lookup, pods, next, components)
 }
 
 /// The most specific annotation applies.

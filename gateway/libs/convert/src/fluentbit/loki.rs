@@ -1,7 +1,7 @@
 //! Converts the `loki` output.
 
 use super::http::build_endpoint;
-use super::settings::{base_url, expand_template, is_on, record_field};
+use super::settings::{base_url, expand_template, is_on, record_field, split_list};
 use crate::{
     body::{BlockBody, list, quote},
     events::label_name,
@@ -40,7 +40,9 @@ pub(super) fn convert(
     }
     hint_labels(group);
     for accessor in output.array("remove_keys") {
-        group.push(record_field(output, "remove_keys", &accessor).deletion());
+        if !has_array_index(output, "remove_keys", &accessor) {
+            group.push(record_field(output, "remove_keys", &accessor).deletion());
+        }
     }
     format_line(output, group);
 
@@ -92,7 +94,16 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     }
 
     for (key, rules) in output.rules(&["labels", "label_keys"]) {
-        for rule in super::settings::split_list(rules) {
+        // The names of labels decide which statements are generated.
+        let has_dynamic_name = split_list(rules)
+            .into_iter()
+            .any(|rule| is_dynamic(rule.split_once('=').map_or(rule, |(name, _)| name)));
+        let rules = if has_dynamic_name {
+            output.constant(key).unwrap_or_default()
+        } else {
+            rules
+        };
+        for rule in split_list(rules) {
             let derived = rule.replace("['", "_").replace("']", "").replace('$', "");
             let accessor = format!("${}", rule.trim_start_matches('$'));
             let (name, template) = rule.split_once('=').unwrap_or((&derived, &accessor));
@@ -105,6 +116,9 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
 
             let name = label_name(name.trim());
             let template = template.trim();
+            if template.starts_with('$') && has_array_index(output, key, template) {
+                continue;
+            }
             let value = if template.starts_with('$') {
                 expand_template(output, key, template, group)
             } else {
@@ -137,13 +151,29 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
     names
 }
 
-fn format_line(output: &Directive, group: &mut StatementGroup) {
-    let is_json = output
-        .constant("line_format")
-        .is_none_or(|format| format.eq_ignore_ascii_case("json"));
-    if !is_json {
-        output.require("line_format", "key_value");
+/// Whether the line format in the setting `key` is JSON.
+pub(super) fn writes_json(output: &Directive, key: &str) -> bool {
+    let format = output.constant(key).unwrap_or("json");
+    let is_json = !format.eq_ignore_ascii_case("key_value");
+    if is_json && !format.eq_ignore_ascii_case("json") {
+        output.approximate(key, "expected `json` or `key_value`, so lines are JSON");
     }
+    is_json
+}
+
+/// Reports an accessor such as `$a[0]`, which is not converted.
+fn has_array_index(output: &Directive, key: &str, accessor: &str) -> bool {
+    let mut subscripts = accessor.split('[').skip(1);
+    let has_index = !accessor.starts_with("$TAG[")
+        && subscripts.any(|text| text.starts_with(|first: char| first.is_ascii_digit()));
+    if has_index {
+        output.approximate(key, "an entry with an array index is ignored");
+    }
+    has_index
+}
+
+fn format_line(output: &Directive, group: &mut StatementGroup) {
+    let is_json = writes_json(output, "line_format");
     let line = group.variable(&[if is_json {
         "RubyJSON(body)"
     } else {

@@ -1,7 +1,7 @@
 //! Converts `[PARSER]` sections. Fluent Bit keeps a record whose text or time does not parse.
 
 use super::{
-    settings::{is_on, plugin_name, split_words},
+    settings::{go_regex, is_on, plugin_name, set_backtracking_pattern, split_words},
     stock_parsers,
 };
 use crate::{
@@ -127,7 +127,12 @@ fn build_call(parser: &Directive, source: &str) -> String {
     );
     match format.as_str() {
         "regex" => {
-            call.set_pattern(parser, "regex", parser.required("regex"));
+            let pattern = parser.required("regex");
+            if !set_backtracking_pattern(&mut call, parser, pattern)
+                && let Some(regex) = go_regex(parser, "regex", pattern)
+            {
+                call.set_string("pattern", &regex);
+            }
             call.set_flag("skip_empty", is_on(parser, "skip_empty_values", true));
             describe_types(parser, &mut call);
         }

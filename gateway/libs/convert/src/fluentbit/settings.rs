@@ -7,7 +7,7 @@ use crate::{
     fluentd::{
         directive::Directive,
         parse_call::ParseCall,
-        patterns::{ruby_regex, split_flags, translate_regex},
+        patterns::{compile_regex, ruby_regex, split_flags, translate_regex},
         statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
         strings::{is_dynamic, ottl_literal},
     },
@@ -37,12 +37,11 @@ pub(super) fn is_on(plugin: &Directive, key: &str, default: bool) -> bool {
         Some(text) => crate::scalar::parse_boolean(text),
     };
     value.unwrap_or_else(|| {
-        // A typo must not turn encryption off.
-        if key == "tls" {
-            plugin.reject(key, "expected `on` or `off`");
-        } else {
-            plugin.approximate(key, "expected `on` or `off`, so the default applies");
-        }
+        let state = if default { "on" } else { "off" };
+        plugin.approximate(
+            key,
+            &format!("expected `on` or `off`, so the default applies, which is `{state}`"),
+        );
         default
     })
 }
@@ -115,16 +114,40 @@ pub(super) fn field_matches(
 
     let path = field.path();
     let pattern = delimit_regex(pattern);
-    let (source, flags) = split_flags(&pattern);
-    let matches = if translate_regex(source, flags).is_some() {
-        let regex = ruby_regex(plugin, key, &pattern).unwrap_or_default();
-        format!("IsMatch({path}, {})", quote(&regex))
-    } else {
-        let mut call = ParseCall::new(&path, "fluentd", "regex");
-        call.set_pattern(plugin, key, &pattern);
+    let mut call = ParseCall::new(&path, "fluentd", "regex");
+    let matches = if set_backtracking_pattern(&mut call, plugin, &pattern) {
         format!("Len({}) > 0", call.into_expression())
+    } else {
+        let regex = go_regex(plugin, key, &pattern).unwrap_or_default();
+        format!("IsMatch({path}, {})", quote(&regex))
     };
     format!("({} and IsString({path}) and {matches})", field.exists())
+}
+
+/// Sets a pattern that only the backtracking engine runs exactly, and returns whether it is one.
+pub(super) fn set_backtracking_pattern(
+    call: &mut ParseCall,
+    plugin: &Directive,
+    pattern: &str,
+) -> bool {
+    let (source, flags) = split_flags(pattern);
+    translate_regex(source, flags).is_none() && call.set_ruby_pattern(plugin, source, flags)
+}
+
+/// Converts the regular expression in the setting `key`. One that has no exact translation, such as
+/// `[^[]`, is read as Go syntax if it is valid there.
+pub(super) fn go_regex(plugin: &Directive, key: &str, pattern: &str) -> Option<String> {
+    let (source, flags) = split_flags(pattern);
+    let regex = format!("(?m{}){source}", flags.replace('m', "s"));
+    if translate_regex(source, flags).is_some() || compile_regex(&regex).is_none() {
+        return ruby_regex(plugin, key, pattern);
+    }
+
+    plugin.approximate(
+        key,
+        "the regular expression is read as Go syntax, which has no nested classes; escape `[` in a class",
+    );
+    Some(regex)
 }
 
 /// Slashes are delimiters only at both ends, so those of `/api/health` are literal.
@@ -177,7 +200,7 @@ pub(super) fn tag_regex(plugin: &Directive) -> Option<String> {
     let mut patterns = Vec::new();
     if let Some(source) = plugin.constant("match_regex") {
         patterns
-            .extend(ruby_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
+            .extend(go_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
     }
     if let Some(wildcard) = plugin.constant("match") {
         let parts: Vec<_> = wildcard

@@ -14,7 +14,7 @@ pub(super) enum InputTags {
 }
 
 impl InputTags {
-    fn of_logs(input: &LabelledPlugin<'_>) -> Self {
+    pub(super) fn of_logs(input: &LabelledPlugin<'_>) -> Self {
         let settings = input.settings;
         let is_sent_by_client = match plugin_name(settings).as_str() {
             "http" => true,

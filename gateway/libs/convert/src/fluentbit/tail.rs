@@ -1,10 +1,10 @@
 //! Converts the `tail` input.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::settings::{delimit_regex, duration, is_on, plugin_name, split_words};
+use super::settings::{delimit_regex, duration, go_regex, is_on, plugin_name, split_words};
 use super::{modify::prepend_field, parsers, settings::split_list};
 use crate::{
     body::{BlockBody, list, quote},
@@ -17,10 +17,13 @@ use crate::{
     report::DiagnosticLevel,
 };
 
-const FILE_PATH: &str = r#"attributes["log.file.path"]"#;
+pub(super) const FILE_PATH: &str = r#"attributes["log.file.path"]"#;
 
 /// The fields of a container runtime's line.
 const CONTAINER: &str = r#"attributes["container"]"#;
+
+/// The end of a path in `/var/log/pods`, with groups for the namespace, pod and container.
+const POD_LOG: &str = "/pods/([^_/]+)_([^_/]+)_[^/]*/([^/]+)/[0-9]+[.]log";
 
 const CRI_LINE: &str = r"^(?P<time>\S+) (?P<stream>std(?:out|err)) (?P<_p>[FP]) (?P<log>.*)";
 
@@ -122,7 +125,7 @@ fn first_line_regex(root: &Directive, input: &Directive) -> Option<String> {
         input.reject("parser_firstline", "no readable file defines this parser");
         return None;
     };
-    ruby_regex(parser, "regex", &delimit_regex(parser.required("regex")))
+    go_regex(parser, "regex", &delimit_regex(parser.required("regex")))
 }
 
 /// Parses the first line of an entry, and appends the other lines to its last field.
@@ -185,9 +188,41 @@ pub(super) fn queued_line_stages(root: &Directive, input: &Directive) -> Option<
     plugins.iter().any(decodes_containers).then_some(stages)
 }
 
+/// The directory that contains `var/log`, if the input reads the logs of all containers.
+fn container_logs_root(input: &Directive) -> Option<&str> {
+    if plugin_name(input) != "tail" || input.text("exclude_path").is_some() {
+        return None;
+    }
+    let root = input
+        .text("path")?
+        .strip_suffix("/var/log/containers/*.log")?;
+    (!root.contains([',', '*', '\0'])).then_some(root)
+}
+
+/// The files that the links in `/var/log/containers` point to, if only those files are mounted.
+fn unlinked_pod_logs(input: &Directive) -> Option<String> {
+    let logs = format!("{}/var/log", container_logs_root(input)?);
+    let exists = |name: &str| Path::new(&logs).join(name).is_dir();
+    (input.text("tag_regex").is_none() && !exists("containers") && exists("pods"))
+        .then(|| format!("{logs}/pods/*/*/*.log"))
+}
+
+/// Whether the input reads the logs of all containers, but its tags lack their full file names.
+pub(super) fn tag_lacks_container(input: &Directive) -> bool {
+    let has_path = input.text("tag").is_some_and(|tag| tag.contains('*'));
+    container_logs_root(input).is_some() && (!has_path || unlinked_pod_logs(input).is_some())
+}
+
 fn select_files(input: &Directive) -> BlockBody {
     let mut body = BlockBody::default();
-    let paths = split_list(input.required_text("path"));
+    let pod_logs = unlinked_pod_logs(input);
+    if pod_logs.is_some() {
+        input.approximate(
+            "path",
+            "its directory does not exist, so the same files are read in `/var/log/pods`, and tags and records lack the container's ID; mount `/var/log/containers` too",
+        );
+    }
+    let paths = split_list(pod_logs.as_deref().unwrap_or(input.required_text("path")));
     // glob(3) has no recursive wildcard.
     let include: Vec<_> = paths
         .iter()
@@ -265,6 +300,12 @@ fn expand_tag(input: &Directive, group: &mut StatementGroup) {
                 ottl_literal(&suffix.replace('*', "")),
             ]),
         );
+        if unlinked_pod_logs(input).is_some() {
+            // A `match` is written for the name of the link.
+            group.push(format!(
+                r#"replace_pattern({TAG}, "{POD_LOG}", "/containers/${{2}}_${{1}}_${{3}}-.log")"#
+            ));
+        }
         group.push(format!(r#"replace_pattern({TAG}, "[/:.]+", ".")"#));
         group.set(TAG, &format!(r#"Trim({TAG}, ".")"#));
     }

@@ -35,6 +35,17 @@ const POD_FIELDS: [(&str, &str); 3] = [
     ("k8s.node.name", "host"),
 ];
 
+pub(crate) const NODE_NAME: &str = r#"sys.env("K8S_NODE_NAME")"#;
+
+/// Selects the events that get metadata, and their pods.
+pub(crate) struct PodLookup {
+    pub(crate) condition: Option<String>,
+    /// Expressions for the log's path, with dots for slashes. The last one that fits applies.
+    pub(crate) names: Vec<String>,
+    /// The expression for the node whose pods are watched.
+    pub(crate) node: &'static str,
+}
+
 pub(super) fn convert(
     filter: &Directive,
     next: NextInputs,
@@ -50,26 +61,33 @@ pub(super) fn convert(
     );
     filter.require("de_dot", "false");
     report_missing_fields(filter);
-    add_metadata(filter, tag_condition(filter), next, components)
+    let lookup = PodLookup {
+        condition: tag_condition(filter),
+        names: vec![TAG.to_owned()],
+        node: NODE_NAME,
+    };
+    add_metadata(filter, lookup, next, components)
 }
 
-/// Adds the processors that look up the pods of the events that meet `condition`.
+/// Adds the processors that look up the pods of events.
 pub(crate) fn add_metadata(
     filter: &Directive,
-    condition: Option<String>,
+    lookup: PodLookup,
     next: NextInputs,
     components: &mut ComponentList,
 ) -> NextInputs {
     let mut before = StatementGroup::default();
     let mut after = StatementGroup::default();
-    before.condition = condition;
-    for regex in LOG_TAGS {
-        let arguments = format!("{TAG}, {}", quote(regex));
-        before.set_if(
-            NAMES,
-            &format!("ExtractPatterns({arguments})"),
-            &format!("IsMatch({arguments})"),
-        );
+    before.condition = lookup.condition;
+    for name in &lookup.names {
+        for regex in LOG_TAGS {
+            let arguments = format!("{name}, {}", quote(regex));
+            before.set_if(
+                NAMES,
+                &format!("ExtractPatterns({arguments})"),
+                &format!("IsMatch({arguments})"),
+            );
+        }
     }
     after.condition = Some(format!("{NAMES} != nil"));
     let id = member_path(NAMES, "id");
@@ -89,7 +107,7 @@ pub(crate) fn add_metadata(
             &member_path(NAMES, name),
         );
     }
-    let body = build_processor(build_extract_block(filter, &mut after));
+    let body = build_processor(build_extract_block(filter, &mut after), lookup.node);
     after.push(r#"delete_key(attributes, "fluent.kubernetes")"#);
 
     let label = components.label(filter);
@@ -171,14 +189,14 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
     extract
 }
 
-fn build_processor(extract: BlockBody) -> BlockBody {
+fn build_processor(extract: BlockBody, node_name: &str) -> BlockBody {
     let mut body = BlockBody::default();
     let mut node = BlockBody::default();
     let mut association = BlockBody::default();
 
     body.set("wait_for_metadata", "true");
     body.block("extract", extract);
-    node.set("node", r#"sys.env("K8S_NODE_NAME")"#);
+    node.set("node", node_name);
     body.block("filter", node);
     for name in ["k8s.namespace.name", "k8s.pod.name"] {
         let mut source = BlockBody::default();

@@ -61,7 +61,7 @@ impl ParseCall {
     }
 
     /// Sets a regular expression for the backtracking engine, and returns whether that supports it.
-    pub(super) fn set_ruby_pattern(
+    pub(crate) fn set_ruby_pattern(
         &mut self,
         parser: &Directive,
         source: &str,

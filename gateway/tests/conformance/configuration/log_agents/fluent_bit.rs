@@ -125,6 +125,34 @@ async fn container_link_resumes_at_the_offset_of_the_pod_log() {
 }
 
 #[tokio::test]
+async fn pod_logs_are_read_if_their_links_are_not_mounted() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (loki, address) = Loki::start().await;
+    let pod_log = directory.join("var/log/pods/shop_web_1/app/0.log");
+    fs::create_dir_all(pod_log.parent().unwrap()).unwrap();
+    fs::write(&pod_log, "first\n").unwrap();
+
+    loki.set(ResponseMode::Down);
+    let components =
+        file_source(pod_log.to_str().unwrap(), "loki.write.loki") + &loki_write(&address, "");
+    store_one_line(directory, &components, "loki.write.loki").await;
+
+    append(&pod_log, "second\n");
+    loki.set(ResponseMode::Well);
+    let source = "[INPUT];Name tail;Tag kube.*;Path DIR/var/log/containers/*.log".to_owned()
+        + &loki_output(&address, "Match kube.*.var.log.containers.web_shop_app-*");
+    let _gateway = start(directory, "fluentbit", &source).await;
+    assert_lines(&loki, &["first", r#"{"log":"second"}"#]).await;
+}
+
+#[tokio::test]
+async fn bracket_in_a_class_is_literal_if_it_opens_no_class() {
+    let source = format!("{TAIL};[FILTER];Name grep;Match *;Regex log ^[^[]");
+    assert_documents("fluentbit", &source, "[a]\nb\n", &[json!({"log": "b"})]).await;
+}
+
+#[tokio::test]
 async fn lines_that_0_3_0_queued_for_joining_pass_through_the_filters() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
