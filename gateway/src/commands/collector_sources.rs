@@ -40,6 +40,15 @@ pub(super) fn is_rereadable(location: &Path) -> bool {
     }
 }
 
+/// Whether reading a location may consume its content. A missing file is no pipe.
+pub(super) fn is_pipe(location: &Path) -> bool {
+    let path = match split_scheme(location) {
+        Some(("file", path)) => Path::new(path),
+        _ => location,
+    };
+    path.exists() && !path.is_file() && !path.is_dir()
+}
+
 /// Returns the environment of this process.
 pub(super) fn read_environment() -> BTreeMap<String, String> {
     let variables = env::vars_os();

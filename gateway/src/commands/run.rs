@@ -88,7 +88,15 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     }
 
     let is_collector = matches!(options.config.format, ConfigFormat::Otelcol);
-    let file_storage = (is_collector && options.is_storage_default)
+    let may_use_file_storage = is_collector && options.is_storage_default;
+    // A WAL that a failed start creates at the default path would hide the one in `file_storage`.
+    if may_use_file_storage
+        && files.is_empty()
+        && let Some(error) = sources.peek_error()
+    {
+        return fail(error);
+    }
+    let file_storage = may_use_file_storage
         .then(|| collector_storage::list_directories(&files))
         .and_then(|found| collector_storage::choose_directory(&options.storage, &found));
     drop(files);

@@ -108,6 +108,16 @@ impl ConfigSources {
         }
     }
 
+    /// Returns the error with which the first load would fail to read the files. Skips pipes.
+    pub(super) fn peek_error(&self) -> Option<CommandError> {
+        let options = self.options.as_ref()?;
+        let mut locations = self.path.iter().chain(&options.collector_files);
+        if locations.any(|location| collector_sources::is_pipe(location)) {
+            return None;
+        }
+        self.read_reporting(|_, _| {}).err()
+    }
+
     /// Returns a hint if the file is read as Alloy syntax, does not parse, and has the extension of
     /// another format.
     pub(super) fn format_hint(&self) -> Option<String> {

@@ -111,6 +111,24 @@ extensions: {{file_storage: {{directory: {volume}}}}}"
     assert!(has_wal("explicit") && !has_wal("unused/corten"));
 }
 
+#[test]
+fn unusable_collector_file_creates_no_wal_at_the_default_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let invalid = PIPELINE.replace("[debug]", "[unknown]");
+    std::fs::write(directory.path().join("invalid.yaml"), invalid).unwrap();
+    for name in ["invalid.yaml", "missing.yaml"] {
+        let (status, output) = capture(
+            corten()
+                .current_dir(&directory)
+                .env("CORTEN_STORAGE_PATH", "default")
+                .arg("--server.http.listen-addr=127.0.0.1:0")
+                .arg(format!("--config={name}")),
+        );
+        assert!(!status.success() && output.contains(name), "{output}");
+        assert!(!directory.path().join("default").exists(), "{output}");
+    }
+}
+
 #[tokio::test]
 async fn pod_leaves_part_of_a_shared_disk_free() {
     let free_bytes = async |host: &str, flags: &[&str]| {
