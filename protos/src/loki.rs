@@ -10,7 +10,6 @@ use crate::{
     varint,
 };
 
-
 /// Nanoseconds in a second.
 const SECOND: i64 = 1_000_000_000;
 

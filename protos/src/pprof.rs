@@ -13,7 +13,6 @@ pub use builder::{Mapping, ProfileBuilder, Times};
 pub use delta::Delta;
 pub use flame::{FlameGraph, FlameNode, flame_graph};
 
-
 /// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;
 const SAMPLE: u32 = 2;

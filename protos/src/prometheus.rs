@@ -58,7 +58,6 @@ pub use translate::{Translator, families_of};
 pub use view::{ExemplarView, HistogramView, SampleView, SeriesView, metadata, series};
 pub use write::{Metadata, Parts, SeriesParts, SeriesWriter};
 
-
 /// The staleness marker. It is a NaN, so it must be copied and compared as bits.
 pub const STALE_NAN: u64 = 0x7ff0_0000_0000_0002;
 

@@ -18,7 +18,6 @@ use crate::{
     translate::{ElementCounter, FormatError, RequestBuilder, attribute, limit_nesting},
 };
 
-
 /// Prefix of the fields that hold metric values.
 const METRIC: &str = "metric_name:";
 
