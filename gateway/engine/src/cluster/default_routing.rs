@@ -4,15 +4,19 @@
 //! starts and ends with a handover. A signal is routed if some member needs that, and no member
 //! processes it in a way that is particular to the node.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Not, sync::Arc};
 
 use ring::{DefaultRoutes, Feature, RingLayout, View};
 use serde::{Deserialize, Serialize};
 
 use crate::batch::Signal;
 
-/// How many values of a route are gossiped one by one. A report must fit a gossip message.
+/// How many values of a route are gossiped one by one.
 const VALUES_MAX: usize = 8;
+
+/// Beyond this many values in all, each route combines its own, because a report that does not fit a
+/// gossip message blocks the member's other keys too.
+const REPORT_VALUES_MAX: usize = 256;
 
 /// What this node's configuration needs for one signal of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,8 +53,10 @@ pub(crate) struct LocalValue {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct RouteReport {
+    #[serde(skip_serializing_if = "Not::not")]
     is_node_specific: bool,
     /// See [`LocalValue`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     values: Vec<(u64, u64)>,
 }
 
@@ -100,12 +106,20 @@ enum RouteConflict<'a> {
 pub(super) struct MemberRoutes<'a>(pub(super) Vec<(&'a str, &'a RouteReports)>);
 
 pub(super) fn report_routes<'a>(plans: impl Iterator<Item = &'a RoutePlan>) -> RouteReports {
+    let plans: Vec<&RoutePlan> = plans.collect();
+    let counts = plans.iter().map(|plan| match &plan.need {
+        RouteNeed::ByDefault(values) => values.len().min(VALUES_MAX),
+        _ => 0,
+    });
+    let is_small = counts.sum::<usize>() <= REPORT_VALUES_MAX;
+    let separate = if is_small { VALUES_MAX } else { 0 };
+
     let mut reports = RouteReports::new();
     for plan in plans {
         let report = match &plan.need {
             RouteNeed::ByDefault(values) => RouteReport {
                 is_node_specific: false,
-                values: report_values(values),
+                values: report_values(values, separate),
             },
             RouteNeed::NodeSpecific(_) => RouteReport {
                 is_node_specific: true,
@@ -119,10 +133,10 @@ pub(super) fn report_routes<'a>(plans: impl Iterator<Item = &'a RoutePlan>) -> R
     reports
 }
 
-/// Combines the values beyond [`VALUES_MAX`], which are then compared together.
-fn report_values(values: &[LocalValue]) -> Vec<(u64, u64)> {
+/// Combines the values beyond the first `separate`, which are then compared together.
+fn report_values(values: &[LocalValue], separate: usize) -> Vec<(u64, u64)> {
     let mut pairs = values.iter().map(|it| (it.expression, it.value));
-    let mut reported: Vec<_> = pairs.by_ref().take(VALUES_MAX).collect();
+    let mut reported: Vec<_> = pairs.by_ref().take(separate).collect();
     let combine = |sum: u64, hash: u64| sum.rotate_left(1).wrapping_add(hash);
     reported.extend(pairs.reduce(|sum, next| (combine(sum.0, next.0), combine(sum.1, next.1))));
     reported
@@ -237,6 +251,28 @@ mod tests {
             argument: String::new(),
         });
         RouteNeed::ByDefault(values.collect())
+    }
+
+    #[test]
+    fn report_of_many_receivers_is_small_and_still_compares_values() {
+        let report = |last| {
+            let values = (1..10).map(|it| (u64::MAX - it, u64::MAX / it));
+            let values = Vec::from_iter(values.chain([(10, last)]));
+            let plans = Vec::from_iter((0..200).map(|number| RoutePlan {
+                component: format!("otelcol.receiver.otlp.team_{number}").into(),
+                signal: Signal::Metrics,
+                need: by_default(&values),
+            }));
+            report_routes(plans.iter())
+        };
+        let (first, other) = (report(1), report(2));
+        let size = serde_json::to_string(&first).unwrap().len();
+        assert!(size < 24 << 10, "{size}");
+
+        for (second, expected) in [(&first, true), (&other, false)] {
+            let routes = MemberRoutes(vec![("a", &first), ("b", second)]).decide();
+            assert_eq!(routes["otelcol.receiver.otlp.team_0"]["metrics"], expected);
+        }
     }
 
     #[test]
