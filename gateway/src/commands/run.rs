@@ -427,9 +427,12 @@ async fn open_preferred_wal(
     memory: &MemoryBudget,
 ) -> Result<(wal::Wal, Option<PathBuf>), CommandError> {
     if let Some(path) = file_storage {
+        let has_wal = wal::offline::exists(&path);
         match open_wal(options, &path, memory).await? {
             Ok(wal) => return Ok((wal, Some(path))),
             Err(error @ wal::OpenError::NewerFormat { .. }) => return Err(error.into()),
+            // A WAL at the default path would win at every later start, and strand this backlog.
+            Err(error @ wal::OpenError::Failed { .. }) if has_wal => return Err(error.into()),
             Err(error) => tracing::warn!(
                 path = %options.storage.display(),
                 "cannot use the file_storage directory, so the WAL is at the default path: {error}"
