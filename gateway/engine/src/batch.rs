@@ -4,6 +4,7 @@
 //! Batches are cheap to clone, so a fan-out copies nothing. A component that modifies a batch makes
 //! its own copy.
 
+pub(crate) mod backend_account;
 mod budget;
 pub mod columns;
 mod consumer;

@@ -1,7 +1,6 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
-mod backend_account;
 mod backend_address;
 mod configured;
 mod dead_letter_limits;
@@ -27,11 +26,10 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub use self::tolerance::{OutageTolerance, outage_tolerance, seconds_until_backpressure};
+pub use crate::batch::backend_account::BackendAccount;
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
-pub(crate) use backend_account::ACCOUNT_COUNTER;
-pub use backend_account::BackendAccount;
 pub use backend_address::{
     AddressDifference, AddressDigest, AddressScope, BackendAddress, RecordRules, basic_user,
 };

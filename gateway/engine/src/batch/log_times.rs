@@ -12,11 +12,11 @@ const NANOSECONDS: u64 = 1_000_000_000;
 
 /// The attributes of a WAL record that its body is read with. `delivery::record` has all of them.
 #[derive(Message)]
-struct BodyAttributes {
+pub(crate) struct BodyAttributes {
     #[prost(string, tag = "1")]
-    codec: String,
+    pub(crate) codec: String,
     #[prost(uint64, tag = "2")]
-    plain_length: u64,
+    pub(crate) plain_length: u64,
 }
 
 fn read_body(stored: &wal::Record) -> Option<Bytes> {

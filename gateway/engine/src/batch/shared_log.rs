@@ -96,7 +96,7 @@ pub struct SharedEndpoint {
     /// A hash of its URL, tenant and account.
     pub fingerprint: u64,
     /// The account that its data is meant for.
-    pub account: crate::services::BackendAccount,
+    pub account: super::backend_account::BackendAccount,
 }
 
 /// The endpoints of a component, and the index of one of them.

@@ -121,7 +121,7 @@ impl Services {
         }
         for counter in self.wal().counters() {
             let name = counter.name();
-            let owner = [BLOCK_HASH, crate::services::ACCOUNT_COUNTER]
+            let owner = [BLOCK_HASH, crate::batch::backend_account::ACCOUNT_COUNTER]
                 .into_iter()
                 .find_map(|prefix| name.strip_prefix(prefix));
             if let Some(owner) = owner.or_else(|| endpoint_history_owner(name)) {

@@ -9,7 +9,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("error", &[]),
     ("panic", &[]),
     ("relabel", &[]),
-    ("source_map", &[]),
+    ("source_map", &["graph"]),
     ("states", &[]),
     ("task", &[]),
     ("telemetry", &[]),
@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "graph",
         &[
             "batch",
+            "cluster",
             "discovery",
             "net",
             "panic",

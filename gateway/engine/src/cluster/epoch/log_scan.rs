@@ -238,7 +238,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::batch::{BatchContext, Codec, OtlpFrame};
+    use crate::batch::{Codec, log_times::BodyAttributes};
 
     /// A record without lines counts as written when it was accepted.
     async fn append(wal: &wal::Wal, name: &str, age_minutes: u64, stamp: OrderStamp) {
@@ -262,14 +262,15 @@ mod tests {
             writer.entry(written * 1_000_000_000, "line", std::iter::empty());
             writer.end_stream("{app=\"a\"}");
             let payload = Bytes::from(writer.finish().0);
-            let frame = OtlpFrame {
-                codec: Codec::Identity,
+            let attributes = BodyAttributes {
+                codec: Codec::Identity.to_string(),
                 plain_length: payload.len() as u64,
-                bytes: payload,
             };
             wal::Record {
+                payload,
+                attributes: prost::Message::encode_to_vec(&attributes).into(),
+                items: 1,
                 accepted_at: SystemTime::UNIX_EPOCH + Duration::from_secs(accepted),
-                ..crate::delivery::record_of_frame(&BatchContext::default(), &frame, 1)
             }
         };
         for (first, following, expected) in [
