@@ -328,6 +328,16 @@ fn newer_data_does_not_make_a_waiting_request_too_old() {
 }
 
 #[test]
+fn probe_after_a_backoff_does_not_make_older_logs_too_old() {
+    clock::run(async {
+        let fixture = DispatchFixture::start(LOGS, batching(10, 1), &[1; 6]);
+        fixture.append([(0, 0, 1), (0, 0, 7200)]).await;
+        sleep(6 * RETRY_AFTER).await;
+        assert_eq!(fixture.finish().await.stored.concat(), [1, 7200]);
+    });
+}
+
+#[test]
 fn logs_that_are_far_apart_are_never_in_flight_together() {
     clock::run(async {
         for (times, accepts_out_of_order, in_flight) in [

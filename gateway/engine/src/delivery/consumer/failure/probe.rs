@@ -203,6 +203,11 @@ impl QueueConsumer {
                 let Some(candidate) = prober.candidates.next(kind) else {
                     break;
                 };
+                // An outage usually ends during the backoff, and older lines would then be too old.
+                let is_after_backoff = timing == ProbeTiming::BeforeRetry;
+                if candidate.is_far_ahead && is_after_backoff && !format.has_series() {
+                    continue;
+                }
                 match self.send_probe(kind, candidate, state).await {
                     Some(ProbeResult::Accepted) => return true,
                     Some(ProbeResult::BackendFailed) => return false,

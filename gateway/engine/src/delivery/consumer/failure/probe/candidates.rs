@@ -53,6 +53,8 @@ pub(super) struct ProbeCandidate {
     pub(super) items: Range<u64>,
     /// The uncompressed size of the request that must be read to send them.
     pub(super) request_bytes: u64,
+    /// Whether the backend could reject older pending data as too old once it has these items.
+    pub(super) is_far_ahead: bool,
 }
 
 /// The candidates in the part of a queue that has been scanned, oldest first. They are tried in turn,
@@ -146,6 +148,9 @@ impl ProbeCandidates {
             let may_lead = |item: &u64| is_parked || !format.has_series() || is_near(item);
             let is_front = self.records <= FRONT_RECORDS;
 
+            let is_other_client = items
+                .iter()
+                .all(|item| !self.origins.contains(&key_of(item)));
             // Each failed probe of several profiles could store the valid ones once more.
             let end = if format.adds_duplicates() {
                 items[0] + 1
@@ -156,10 +161,8 @@ impl ProbeCandidates {
                 record,
                 items: 0..end - span.start,
                 request_bytes: request.plain_bytes(),
+                is_far_ahead: !is_parked && !is_other_client && !items.iter().all(is_near),
             };
-            let is_other_client = items
-                .iter()
-                .all(|item| !self.origins.contains(&key_of(item)));
             // Without the exception for the front, samples that fail for their age would block the rest.
             let may_overtake =
                 is_front || self.overtaking.len() < CANDIDATES_MAX && items.iter().all(is_near);
@@ -201,6 +204,7 @@ impl ProbeCandidates {
                 record,
                 items: item..item + 1,
                 request_bytes: request.plain_bytes(),
+                is_far_ahead: false,
             });
             // All items of the first record may be bad, so the others need not wait for each of them.
             if is_front
