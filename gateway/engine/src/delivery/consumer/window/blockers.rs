@@ -116,14 +116,15 @@ impl WindowRequest {
         consumer: &QueueConsumer,
     ) -> bool {
         let sender = &consumer.sender;
-        if sender.payload_format == PayloadFormat::Otlp(Signal::Logs) {
-            // In both directions, or else a retry could overlap older lines that have passed it.
-            return !consumer.settings.accepts_out_of_order
-                && (newer.is_far_ahead_of(&mut self.keys) || self.keys.is_far_ahead_of(newer));
-        }
         let is_delayed = || self.has_failed || sender.health.was_delayed(self.first);
-        let is_at_risk =
-            sender.payload_format.has_series() && (!self.is_in_flight() || is_delayed());
+        let is_at_risk = match sender.payload_format {
+            PayloadFormat::Otlp(Signal::Logs) if !consumer.settings.accepts_out_of_order => {
+                // In both directions, or else a retry could overlap older lines that have passed it.
+                return newer.is_far_ahead_of(&mut self.keys) || self.keys.is_far_ahead_of(newer);
+            }
+            PayloadFormat::Otlp(Signal::Logs) => !self.blockers.is_empty() || is_delayed(),
+            format => format.has_series() && (!self.is_in_flight() || is_delayed()),
+        };
         is_at_risk && newer.is_far_ahead_of(&mut self.keys)
     }
 }
