@@ -29,6 +29,13 @@ fn configuration(decision_wait: &str) -> String {
         .replace("[\"ERROR\"]", "[\"ERROR\", \"OK\"]")
 }
 
+/// Enables `clustering` only in some nodes' samplers. By default, the receivers would then route.
+fn partly_clustered(decision_wait: &str, condition: &str) -> String {
+    configuration(decision_wait)
+        .replace("enabled = true", &format!("enabled = {condition}"))
+        .replace("\tgrpc {", "\tclustering {\nenabled = false\n}\ngrpc {")
+}
+
 /// Nodes of which the first receives all spans.
 struct SamplerNodes {
     cluster: TestCluster,
@@ -137,12 +144,8 @@ async fn reload_sends_no_span_to_its_owner_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_that_their_owner_refuses_are_decided_locally() {
-    let only_first = "enabled = sys.env(\"NODE\") == \"node-0\"";
-    let samplers = SamplerNodes::start(
-        2,
-        &configuration("1s").replace("enabled = true", only_first),
-    )
-    .await;
+    let only_first = partly_clustered("1s", "sys.env(\"NODE\") == \"node-0\"");
+    let samplers = SamplerNodes::start(2, &only_first).await;
     samplers.send().await;
     samplers.until_delivered().await;
     assert!(samplers.nodes[0].metric(FAILOVERS).await > 0.0);
@@ -151,10 +154,7 @@ async fn spans_that_their_owner_refuses_are_decided_locally() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reload_repeats_no_spans_while_another_owner_refuses_its_own() {
-    let not_third = |decision_wait| {
-        let enabled = "enabled = sys.env(\"NODE\") != \"node-2\"";
-        configuration(decision_wait).replace("enabled = true", enabled)
-    };
+    let not_third = |wait| partly_clustered(wait, "sys.env(\"NODE\") != \"node-2\"");
     let samplers = SamplerNodes::start(3, &not_third("1h")).await;
     let target = ClientTarget::new(OtlpProtocol::Grpc, samplers.receiver.to_string());
     let request = traces::request_of((0..TRACES).map(|trace| traces::span(trace, 0)).collect());

@@ -49,7 +49,8 @@ fn survivor_accepts_after_the_timeout_and_aggregates_after_the_command() {
         simulation.kill("bc").await;
         let killed_at = clock::milliseconds();
         let acknowledged = simulation.acknowledged();
-        wait(engine::cluster::OrderTimeout::DEFAULT.short.as_secs()).await;
+        // The simulated network gives no evidence that the others are gone.
+        wait(engine::cluster::OrderTimeout::DEFAULT.partition.as_secs()).await;
         assert_eq!(simulation.acknowledged(), acknowledged);
         wait(15).await;
         assert!(simulation.acknowledged() > acknowledged);
