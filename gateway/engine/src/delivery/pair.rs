@@ -73,6 +73,8 @@ pub(super) struct QueuePair {
     catch_up: CatchUp,
     /// Whether it holds OTLP logs for a backend that may reject lines that are far behind.
     keeps_log_order: bool,
+    /// Whether the backend has stored part of a request and rejected its native histograms.
+    pub(super) rejects_histograms: AtomicBool,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
     /// Of those records, only the ones before this position were sent.
@@ -201,6 +203,7 @@ impl QueuePair {
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             keeps_log_order: payload_format == PayloadFormat::Otlp(protos::Signal::Logs)
                 && settings.is_some_and(|settings| !settings.accepts_out_of_order),
+            rejects_histograms: AtomicBool::new(false),
             end_at_open: first.end(),
             sent_at_open: first.read_watermark(),
             charge,

@@ -1,11 +1,11 @@
 //! Keeps a backend that rejects native histograms from costing float samples or disk space.
 //!
 //! Such a backend rejects the histograms of every request, so they are separated without a budget, and
-//! their dead letters are capped. An exponential histogram of OTLP counts as a native one.
+//! dead letters that hold nothing else are capped. An exponential histogram of OTLP counts as a native one.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::atomic::Ordering};
 
-use super::halving::SecondHalf;
+use super::{halving::SecondHalf, progress::RequestProgress, request_sender::RequestSender};
 use crate::delivery::{
     PayloadFormat, Rejection, classify::rejections::without_label_values,
     consumer::window::merged_request::MergedRequest, payload_format::Sample,
@@ -20,6 +20,28 @@ const REASONS: [&str; 5] = [
     "failed",
     "partial_success",
 ];
+
+impl RequestSender {
+    /// Gives native histograms requests of their own if the backend has rejected some. Mimir reports only
+    /// the first error, so a histogram could hide a rejected float sample.
+    pub(super) fn separate_histograms(
+        &self,
+        request: &MergedRequest,
+        progress: &mut RequestProgress,
+    ) {
+        if !self.slot.pair.rejects_histograms.load(Ordering::Relaxed) {
+            return;
+        }
+        let items: Vec<u64> = (0..request.items()).collect();
+        let Some(SecondHalf(later)) = RequestHistograms::new(request).second_half(&items) else {
+            return;
+        };
+        request.ensure_order(progress);
+        for part in progress.extract_pending(usize::MAX, |item, _| later.contains(&item)) {
+            progress.put_back(part);
+        }
+    }
+}
 
 /// Tells the native histograms of a request from its other items.
 pub(super) struct RequestHistograms {
@@ -69,7 +91,8 @@ impl RequestHistograms {
         REASONS.contains(&reason) && self.contains_all(items)
     }
 
-    /// Whether histograms are all that the backend reports as rejected among these items.
+    /// Whether histograms are all that the backend reports as rejected among these items. It may have
+    /// rejected others too.
     pub(super) fn explain(&self, rejection: &Rejection, items: &[u64]) -> bool {
         let histograms = items.iter().filter(|item| self.contains(**item)).count() as u64;
         let is_counted =

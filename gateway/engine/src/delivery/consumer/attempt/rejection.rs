@@ -1,5 +1,7 @@
 //! Makes dead letters of rejected items, and saves the valid items of their request.
 
+use std::sync::atomic::Ordering;
+
 use protos::Signal;
 
 use super::{
@@ -66,8 +68,10 @@ impl RequestSender {
         let body = || request.select(&progress.items(&sub.range)).ok();
         let kind = (self.key.signal, self.payload_format);
         let is_capped = is_capped(kind, rejection, items, body);
-        let is_capped = is_capped
-            || RequestHistograms::new(request).explain(rejection, &progress.items(&sub.range));
+        if RequestHistograms::new(request).explain(rejection, &progress.items(&sub.range)) {
+            let rejects_histograms = &self.slot.pair.rejects_histograms;
+            rejects_histograms.store(true, Ordering::Relaxed);
+        }
         progress.reject_some(&sub, rejected, reason, message, is_capped);
     }
 

@@ -85,6 +85,7 @@ impl RequestSender {
         progress: &mut RequestProgress,
     ) -> Result<(), RetryableFailure> {
         self.mark_fast_streams(request);
+        self.separate_histograms(request, progress);
         let mut separated_at = None;
         loop {
             let revision = Some(self.slot.pair.parked.marks.revision());

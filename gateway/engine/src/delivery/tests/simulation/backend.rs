@@ -516,6 +516,10 @@ impl ModelBackend {
             }
             BackendProtocol::Pyroscope => Some((429, PROFILE_SERIES_LIMIT)),
             _ if self.behaviour.rolls_back || HA_REPLICAS[1].contains(&item.series) => None,
+            _ if HISTOGRAM_SERIES.contains(&item.series) => Some((
+                400,
+                "too many buckets (err-mimir-max-native-histogram-buckets)",
+            )),
             _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
         }
     }

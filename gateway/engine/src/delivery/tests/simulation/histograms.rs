@@ -7,7 +7,7 @@ use super::{
     backend::{BackendBehaviour, BackendProtocol, FailureMode, HISTOGRAM_SERIES},
     gateway::list_dead_letters,
     run_cases,
-    scenarios::{PROMETHEUS, drain, start},
+    scenarios::{MIMIR, PROMETHEUS, drain, start},
 };
 
 #[test]
@@ -40,6 +40,33 @@ fn rejected_histograms_are_capped_and_cost_no_float_sample() {
         assert_eq!(gateway.totals(0).dropped_for("dead_lettered"), 400);
         let letters = list_dead_letters(&gateway.services, 0).await;
         assert!(!letters.is_empty() && letters.iter().all(|letter| letter.is_capped));
+        gateway.stop().await;
+    });
+}
+
+#[test]
+fn float_sample_whose_error_a_histogram_hides_is_not_capped() {
+    // The last float series is over the limit in the second case.
+    let cases = [(20, 1), (21, 5)];
+    run_cases("case", cases, async |(floats, uncapped)| {
+        let behaviour = BackendBehaviour {
+            series_max: Some(20),
+            ..MIMIR
+        };
+        let (mut gateway, _) = start(BackendProtocol::RemoteWrite, behaviour, false);
+        for _ in 0..5 {
+            let series = [HISTOGRAM_SERIES.start].into_iter().chain(0..floats);
+            gateway.submit(0, series, |_| false).await;
+            drain(&gateway).await;
+        }
+
+        let letters = list_dead_letters(&gateway.services, 0).await;
+        let capped = letters.iter().filter(|letter| letter.is_capped);
+        let sizes: Vec<_> = capped
+            .map(|letter| letter.request_items.unwrap_or(letter.items))
+            .collect();
+        assert_eq!(sizes, [1; 4]);
+        assert_eq!(letters.len() - sizes.len(), uncapped);
         gateway.stop().await;
     });
 }
