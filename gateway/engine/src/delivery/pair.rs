@@ -46,6 +46,9 @@ const BACKLOG_AGE_MIN: Duration = Duration::from_secs(30);
 const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 const BACKLOG_RECORDS_MIN: u64 = 1000;
 
+/// How much of a backlog of logs is checked for old lines at a time. No request starts during that check.
+const CHECK_BYTES_MAX: usize = 16 << 20;
+
 /// While fresh data bypasses it, a backlog gets one in this many concurrent requests.
 const BACKLOG_PART: usize = 2;
 
@@ -99,6 +102,8 @@ struct PairState {
     inherited: Vec<(QueueLocation, wal::Queue)>,
     /// The queue that receives new data.
     current: QueueLocation,
+    /// The pending records before this position have no old lines.
+    checked_until: wal::Position,
 }
 
 /// The queue of a pair that one consumer reads.
@@ -212,6 +217,7 @@ impl QueuePair {
                 second: second.map(Box::new),
                 inherited: Vec::new(),
                 current,
+                checked_until: wal::Position::default(),
             }),
             parked: ParkedQueues::new(payload_format),
             has_listed_parked: AtomicBool::new(false),
@@ -445,9 +451,28 @@ impl QueuePair {
         })
     }
 
+    /// Continues the check of the backlog, and returns false once it has reached the end. It stops at a
+    /// record with old lines until that is delivered. Blocks.
+    fn may_have_old_lines(&self) -> Result<bool, wal::Error> {
+        let queue = self.intake();
+        for _ in 0..CHECK_BYTES_MAX / wal::READ_CHUNK_BYTES_MIN {
+            let from = self.state.lock().checked_until;
+            let (records, next) = queue.peek_with_positions(from, wal::READ_CHUNK_BYTES_MIN)?;
+            if records
+                .iter()
+                .any(|(_, record)| has_old_lines(&queue, record))
+            {
+                break;
+            }
+            let Some(next) = next else { return Ok(false) };
+            self.state.lock().checked_until = next;
+        }
+        Ok(true)
+    }
+
     /// Redirects new data to the other queue, and returns whether it did. Blocks.
     fn split(&self, wal: &wal::Wal, location: QueueLocation) -> Result<bool, wal::Error> {
-        if self.keeps_log_order && begins_with_old_lines(&self.intake())? {
+        if self.keeps_log_order && self.may_have_old_lines()? {
             return Ok(false);
         }
         let mut opened = None;
@@ -496,15 +521,11 @@ fn open_queue(
     Ok(queue)
 }
 
-/// Whether current lines are far ahead of those at the front of a queue. A client's own backlog is
-/// older than the records that hold it. Blocks.
-fn begins_with_old_lines(queue: &wal::Queue) -> Result<bool, wal::Error> {
-    let (records, _) =
-        queue.peek_with_positions(queue.first_pending(), wal::READ_CHUNK_BYTES_MIN)?;
-    Ok(records.iter().any(|(_, record)| {
-        let written = UNIX_EPOCH + Duration::from_secs(oldest_line(queue.name(), record).into());
-        written.elapsed().is_ok_and(|age| age > LOGS_BEHIND_MAX)
-    }))
+/// Whether current lines are far ahead of those in a record. A client's own backlog is older than the
+/// records that hold it.
+fn has_old_lines(queue: &wal::Queue, record: &wal::Record) -> bool {
+    let written = UNIX_EPOCH + Duration::from_secs(oldest_line(queue.name(), record).into());
+    written.elapsed().is_ok_and(|age| age > LOGS_BEHIND_MAX)
 }
 
 /// The age of a queue's oldest record.

@@ -23,7 +23,7 @@ fn unmerged_context() -> BatchContext {
 }
 
 /// Queues records that were accepted `age` ago.
-async fn pile_up(wal: &wal::Wal, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
+async fn pile_up(wal: &wal::Wal, queue: &str, numbers: impl Iterator<Item = u64>, age: Duration) {
     let found = wal.find_queue(queue);
     let queue = found.unwrap_or_else(|| wal.queue(queue, wal::QueueLimits::default()).unwrap());
     let append = |number| {
@@ -256,15 +256,17 @@ fn new_data_waits_when_order_is_required() {
     clock::run(async {
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         // Either the configuration requires order, or Loki would reject the backlog as too far behind.
-        for (settings, age, first) in [
-            (in_order(4), minutes(5), 0),
-            (settings(), minutes(40), 0),
-            // These lines have timestamps, which were old when they arrived.
-            (settings(), minutes(5), 1_000_000_000),
+        for (settings, age, current, old) in [
+            (in_order(4), minutes(5), 1100, 0),
+            (settings(), minutes(40), 1100, 0),
+            (settings(), minutes(5), 0, 1100),
+            (settings(), minutes(5), 3000, 10),
         ] {
             let backend = ScriptedBackend::with_verdicts([]);
             let mut rig = DeliveryFixture::new(&backend, settings);
-            pile_up(rig.services.wal(), NAME, first..first + 1100, age).await;
+            // These lines have timestamps, which were old when they arrived.
+            let old = 1_000_000_000..1_000_000_000 + old;
+            pile_up(rig.services.wal(), NAME, (0..current).chain(old), age).await;
             rig.run();
             until("it flows", || backend.taken().len() > 20).await;
             rig.submit_with(unmerged_context(), "a", logs([9999]), 1)
