@@ -10,8 +10,8 @@ use tracing::{Instrument, Span, debug_span};
 use super::dedup;
 use crate::{
     batch::{
-        Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, Refusal,
-        RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
+        Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, QueueLocation,
+        Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
     },
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ReloadGate, StateList, TotalFailure, track_drops},
@@ -439,6 +439,34 @@ impl Intake {
         }
     }
 
+    /// Passes the staged records to the shared log, if there is one, and prepares the rest for the WAL.
+    async fn prepare_appends(
+        &self,
+        staged: &mut StagedWrites,
+        verbatim: Option<&Bytes>,
+    ) -> Result<(), Refusal> {
+        if let Some(shared_log) = self.services.shared_log().get() {
+            let appends = staged.appends.len();
+            let can_wait = self.backpressure != Backpressure::Skip;
+            shared_log.store(staged, can_wait).await?;
+            if staged.appends.len() != appends {
+                staged.forget_copies();
+            }
+        }
+        let records = find_compressible(staged, verbatim);
+        if !records.is_empty() {
+            compress_records(records, self.services.memory().plan().plain_bodies).await;
+        }
+        for (queue, _) in &mut staged.appends {
+            match self.backpressure {
+                Backpressure::Retry => {}
+                Backpressure::Transfer => *queue = queue.clone().for_transfer(),
+                Backpressure::Skip => *queue = queue.clone().without_retry(),
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the staged records and their counts in one commit. Writes nothing if a request with
     /// the same key was committed before.
     async fn commit(
@@ -454,25 +482,7 @@ impl Intake {
             message: staged.rejection.take(),
             is_over_limit: staged.is_over_limit,
         };
-        if let Some(shared_log) = self.services.shared_log().get() {
-            let appends = staged.appends.len();
-            let can_wait = self.backpressure != Backpressure::Skip;
-            shared_log.store(&mut staged, can_wait).await?;
-            if staged.appends.len() != appends {
-                staged.forget_copies();
-            }
-        }
-        let records = find_compressible(&mut staged, verbatim.as_ref());
-        if !records.is_empty() {
-            compress_records(records, self.services.memory().plan().plain_bodies).await;
-        }
-        for (queue, _) in &mut staged.appends {
-            match self.backpressure {
-                Backpressure::Retry => {}
-                Backpressure::Transfer => *queue = queue.clone().for_transfer(),
-                Backpressure::Skip => *queue = queue.clone().without_retry(),
-            }
-        }
+        self.prepare_appends(&mut staged, verbatim.as_ref()).await?;
         if self.backpressure != Backpressure::Skip {
             self.services.fan_out().record(&staged);
         }
@@ -480,12 +490,13 @@ impl Intake {
         let mut skipped: Vec<String> = Vec::new();
         // The WAL does not report whose share is full, so droppable records are then written last.
         let mut defers_droppable = false;
-        let is_droppable = |queue: &str| staged.policy(queue) == Some(OnFull::DropNewest);
+        let mut has_reopened_outbox = false;
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         let revision = self.gate.open_revision();
         // A commit is atomic, so one full queue fails it. Each round then leaves out queues, waits
         // for space, or ends.
         loop {
+            let is_droppable = |queue: &str| staged.policy(queue) == Some(OnFull::DropNewest);
             let is_remaining = |queue: &str| skipped.iter().all(|name| name != queue);
             let appends = combine_appends(&staged, |queue| {
                 is_remaining(queue) && !(defers_droppable && is_droppable(queue))
@@ -519,6 +530,14 @@ impl Intake {
                         .is_some_and(CancellationToken::is_cancelled) =>
                 {
                     return Err(commit_refusal(full));
+                }
+                // An idle outbox can be removed between its selection and the commit.
+                Err(wal::CommitError::QueueRemoved { queue })
+                    if !has_reopened_outbox
+                        && QueueLocation::from_queue_name(&queue) == QueueLocation::OUTBOX =>
+                {
+                    has_reopened_outbox = true;
+                    self.prepare_appends(&mut staged, verbatim.as_ref()).await?;
                 }
                 // With `block_on_overflow`, the client waits for space.
                 Err(full @ wal::CommitError::QueueFull { .. })

@@ -1,14 +1,19 @@
 //! Tests of deduplication, fan-out and accounting at the intake.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use protos::Signal;
 
 use super::*;
 use crate::{
     batch::{BatchContext, ConsumeFuture, MemoryBudget, OtlpPayload, Payload},
+    services::{BacklogFence, SharedLog, UnreadData},
     telemetry::LogHandle,
 };
 
@@ -265,6 +270,76 @@ async fn processor_counts_apply_once_and_only_on_commit() {
         );
         assert!(metrics.contains(&row), "{row}: {metrics}");
     }
+}
+
+/// A shared log that is down, and whose outbox is removed just after it is first selected.
+struct UnavailableLog {
+    wal: wal::Wal,
+    outbox: String,
+    has_removed: AtomicBool,
+}
+
+impl SharedLog for UnavailableLog {
+    fn store<'a>(
+        &'a self,
+        staged: &'a mut StagedWrites,
+        _: bool,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        let outbox = self.wal.queue(&self.outbox, wal::QueueLimits::default());
+        staged.appends[0].0 = outbox.unwrap();
+        if !self.has_removed.swap(true, Ordering::Relaxed) {
+            let removed = self.wal.remove_unused_queue(&self.outbox).unwrap();
+            assert!(removed.is_some());
+        }
+        Box::pin(async { Ok(()) })
+    }
+
+    fn is_removed(&self) -> bool {
+        false
+    }
+
+    fn replicates(&self, _: &str) -> bool {
+        true
+    }
+
+    fn unread(&self, _: &str) -> Option<UnreadData> {
+        None
+    }
+
+    fn fence(&self, _: &str) -> Option<Arc<dyn BacklogFence>> {
+        None
+    }
+
+    fn is_drained(&self, _: &str, _: tokio::time::Instant) -> bool {
+        false
+    }
+
+    fn readers(&self, _: &str) -> Option<usize> {
+        None
+    }
+
+    fn retention(&self, _: &str) -> Option<Duration> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn removal_of_an_idle_outbox_loses_no_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let (services, intake, to) = open_services(directory.path(), Duration::ZERO);
+    let (destination, key) = QueueKey::parse(to.0.name()).unwrap();
+    let log = Arc::new(UnavailableLog {
+        wal: services.wal().clone(),
+        outbox: key.queue_name(destination, QueueLocation::OUTBOX),
+        has_removed: AtomicBool::new(false),
+    });
+    let installed = Arc::downgrade(&log);
+    services.shared_log().install(installed);
+
+    let intake = intake.without_backpressure();
+    intake.submit(&to, logs_batch("one")).await.unwrap();
+    let outbox = services.wal().find_queue(&log.outbox).unwrap();
+    assert_eq!(outbox.pending_records(), 1);
 }
 
 #[test]
