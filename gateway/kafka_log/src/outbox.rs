@@ -53,7 +53,7 @@ pub(crate) fn find_pending(
     (outbox.pending_records() > 0).then_some(outbox)
 }
 
-/// Opens an outbox within its destination's share of the WAL.
+/// Opens an outbox within its destination's budget and share of the WAL.
 pub(crate) async fn open(
     log: &KafkaLog,
     destination: &str,
@@ -61,7 +61,17 @@ pub(crate) async fn open(
 ) -> Result<wal::Queue, wal::Error> {
     let name = key.queue_name(destination, QueueLocation::OUTBOX);
     let pool = wal::Pool::Destination(destination.into());
-    copies::open_queue(log.ctx.services(), name, pool).await
+    let outbox = copies::open_queue(log.ctx.services(), name, pool).await?;
+    apply_budget(log, destination, &outbox);
+    Ok(outbox)
+}
+
+/// Gives an outbox the current limits on bytes and age of its destination.
+fn apply_budget(log: &KafkaLog, destination: &str, outbox: &wal::Queue) {
+    if let Some(limits) = log.ctx.services().queues().limits(destination) {
+        // It fails only if the outbox was removed, and a commit then opens another.
+        let _ = outbox.set_limits(limits.budget);
+    }
 }
 
 /// Waits until the records that an outbox has now are in Kafka. Returns false at the deadline.
@@ -156,6 +166,7 @@ impl OutboxWriter {
                 break;
             };
             outbox.join_pool(wal::Pool::Destination(self.destination.as_str().into()))?;
+            apply_budget(&self.log, &self.destination, &outbox);
 
             if outbox.pending_records() == 0 {
                 let pending = timeout(IDLE_TIMEOUT, outbox.until_pending());

@@ -208,6 +208,12 @@ impl QueueSender {
                 .as_ref()
                 .map(QueueSettings::limits)
                 .unwrap_or_default(),
+            budget: self
+                .settings
+                .queue
+                .as_ref()
+                .map(|queue| queue.limits_with_size(None))
+                .unwrap_or_default(),
             is_sequential: self
                 .settings
                 .queue

@@ -40,6 +40,8 @@ pub struct QueueLockRegistry {
 pub struct DestinationLimits {
     /// The limits of its queues.
     pub queue: wal::QueueLimits,
+    /// The same without the queue's size, which only its exporter can convert to the WAL's units.
+    pub budget: wal::QueueLimits,
     /// How long a request is retried, unless that is unlimited.
     pub retry_time: Option<Duration>,
     /// Whether its backend accepts samples and log lines that another node has overtaken.

@@ -222,6 +222,40 @@ async fn outbox_is_delivered_first_without_the_block() {
 }
 
 #[tokio::test]
+async fn outbox_has_the_budget_of_its_destination() {
+    let port = free_port();
+    let unreachable = format!("127.0.0.1:{}", free_port());
+    let config = format!(
+        r#"kafka_log {{
+            brokers = ["{unreachable}"]
+        }}
+        loki.source.gelf "udp" {{
+            listen_address = "127.0.0.1:{port}"
+            forward_to = [otelcol.receiver.loki.in.receiver]
+        }}
+        otelcol.receiver.loki "in" {{
+            output {{
+                logs = [otelcol.exporter.otlphttp.out.input]
+            }}
+        }}
+        otelcol.exporter.otlphttp "out" {{
+            client {{
+                endpoint = "http://{unreachable}"
+            }}
+            sending_queue {{
+                budget_age = "1s"
+                on_full = "drop_oldest"
+            }}
+        }}"#
+    );
+    let disk = tempfile::tempdir().unwrap();
+    let gateway = ReceiverGateway::start(disk.path(), &config, free_port()).await;
+    send_datagram(&gateway, port, 1, ACCEPTED).await;
+    let dropped = r#"outcome="dropped",reason="budget_age"} 1"#;
+    assert!(gateway.wait_for_text("/metrics", dropped).await);
+}
+
+#[tokio::test]
 async fn explicit_backpressure_refuses_datagrams() {
     let (_loki, address) = Loki::start().await;
     let mock = MockCluster::new(1).unwrap();
