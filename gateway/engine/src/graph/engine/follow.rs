@@ -102,7 +102,11 @@ impl Engine {
                 }
             }
         }
-        if may_change_routes {
+        // Routes depend on the settings of discovery components, but not on their targets.
+        let definition = nodes
+            .get(changed)
+            .and_then(|node| node.planned.definition());
+        if may_change_routes && !definition.is_some_and(|it| it.exports_targets()) {
             self.announce_routes(nodes);
         }
     }
