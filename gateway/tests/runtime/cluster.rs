@@ -11,6 +11,7 @@ mod nodes;
 mod otlp;
 mod push;
 mod quorum;
+mod routed_receivers;
 mod routing;
 mod scraping;
 mod span_routing;

@@ -8,6 +8,9 @@
 //! - A key by target must also have been measured, so that heavy targets start spread.
 //!
 //! The same report carries the members' input to [default routing](super::default_routing).
+//!
+//! A report that does not fit a gossip message blocks the member's other keys too, so each of its
+//! parts has a size limit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +22,19 @@ use ring::{Cluster, RoutingKeys, View};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 
-use super::default_routing::{MemberRoutes, RoutePlan, RouteReports, report_routes};
+use super::default_routing::{
+    MemberRoutes, RouteNeed, RoutePlan, RouteReports, json_size, report_routes,
+};
+use crate::batch::Signal;
 
 /// A reload stops a receiver just before it starts its successor, and must not look like a removal.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
+
+/// The limit of the wanted keys in a report, and of the agreed ones.
+const KEYS_BYTES_MAX: usize = 12 << 10;
+
+/// Measured keys beyond this limit are reported once the others have taken effect.
+const MEASURED_BYTES_MAX: usize = 4 << 10;
 
 /// The routing key in a receiver's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,15 +151,72 @@ impl RoutingReports {
         let choose = |id: &String| Some((id.clone(), self.choose(me, id)?.to_vec()));
         components.into_iter().filter_map(choose).collect()
     }
+
+    /// The next report of the member `me`, and its receivers whose keys the members cannot agree on.
+    fn next_report(&self, me: &str, input: &ReportInput) -> (RoutingReport, BTreeSet<String>) {
+        let (agreed, unagreed) = limit_size(self.choose_all(me), KEYS_BYTES_MAX);
+        let measured = input.measured.clone().unwrap_or_else(|| self.pending());
+        let report = RoutingReport {
+            wanted: input.wanted.clone(),
+            agreed,
+            measured: limit_size(measured, MEASURED_BYTES_MAX).0,
+            routes: input.routes.clone(),
+        };
+        let unagreed = unagreed.iter().filter(|id| input.wanted.contains_key(*id));
+        (report, unagreed.chain(&input.omitted).cloned().collect())
+    }
+}
+
+/// The parts of a report that do not depend on the other members' keys.
+#[derive(Default)]
+struct ReportInput {
+    wanted: BTreeMap<String, WantedKey>,
+    /// The receivers that do not fit `wanted`.
+    omitted: Vec<String>,
+    /// `None` without balancing, where there is no measurement to wait for.
+    measured: Option<RoutingKeys>,
+    routes: RouteReports,
+}
+
+impl ReportInput {
+    /// The most common keys are omitted first, so that a key that is being changed is reported.
+    fn set_wanted(&mut self, keys: BTreeMap<String, WantedKey>) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        for key in keys.values() {
+            *counts.entry(key.names.clone()).or_default() += 1;
+        }
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_by_key(|(_, key)| counts.get(&key.names).copied());
+        (self.wanted, self.omitted) = limit_size(keys, KEYS_BYTES_MAX);
+    }
+}
+
+/// Returns the entries that fit a JSON object of this size, and the IDs of the others.
+fn limit_size<T: Serialize>(
+    entries: impl IntoIterator<Item = (String, T)>,
+    mut bytes: usize,
+) -> (BTreeMap<String, T>, Vec<String>) {
+    let (mut kept, mut omitted) = (BTreeMap::new(), Vec::new());
+    for entry in entries {
+        if let Some(left) = bytes.checked_sub(json_size(&entry)) {
+            bytes = left;
+            kept.insert(entry.0, entry.1);
+        } else {
+            omitted.push(entry.0);
+        }
+    }
+    (kept, omitted)
 }
 
 /// This node's input to the agreement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoutingAnnouncer {
     local: watch::Sender<LocalRouting>,
-    /// By the prefix of their graph. They are published without a delay, so that peers have them
-    /// before this node becomes active.
+    /// By the prefix of their graph, and sorted by component. They are published without a delay, so
+    /// that peers have them before this node becomes active.
     plans: watch::Sender<BTreeMap<Arc<str>, Vec<RoutePlan>>>,
+    /// The receivers whose keys do not fit the report.
+    omitted_keys: watch::Sender<BTreeSet<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -185,7 +254,8 @@ impl RoutingAnnouncer {
         }
     }
 
-    pub(super) fn set_plans(&self, graph: &Arc<str>, plans: Vec<RoutePlan>) {
+    pub(super) fn set_plans(&self, graph: &Arc<str>, mut plans: Vec<RoutePlan>) {
+        plans.sort_by(|one, other| one.component.cmp(&other.component));
         self.plans.send_if_modified(|graphs| {
             let current = graphs.entry(graph.clone()).or_default();
             std::mem::replace(current, plans) != *current
@@ -196,8 +266,21 @@ impl RoutingAnnouncer {
         self.plans.borrow().values().flatten().cloned().collect()
     }
 
-    pub(super) fn has_plan(&self, matches: impl FnMut(&RoutePlan) -> bool) -> bool {
-        self.plans.borrow().values().flatten().any(matches)
+    /// Whether this node's configuration needs a default route.
+    pub(super) fn needs_route(&self, component: &str, signal: Signal) -> bool {
+        self.plans.borrow().values().any(|plans| {
+            let first = plans.partition_point(|plan| &*plan.component < component);
+            plans[first..]
+                .iter()
+                .take_while(|plan| &*plan.component == component)
+                .any(|plan| {
+                    plan.signal == signal && matches!(plan.need, RouteNeed::ByDefault { .. })
+                })
+        })
+    }
+
+    pub(super) fn omits_key(&self, component: &str) -> bool {
+        self.omitted_keys.borrow().contains(component)
     }
 
     /// Reports that the heavy targets of these keys are spread.
@@ -214,16 +297,19 @@ impl RoutingAnnouncer {
         let mut locals = self.local.subscribe();
         let mut plans = self.plans.subscribe();
         let mut published = RoutingReport::default();
-        let mut wanted = BTreeMap::new();
+        let mut input = ReportInput::default();
         locals.mark_changed();
+        plans.mark_changed();
         loop {
             tokio::select! {
                 biased;
-                Ok(()) = plans.changed() => {}
+                Ok(()) = plans.changed() => {
+                    input.routes = report_routes(plans.borrow_and_update().values().flatten());
+                }
                 Ok(()) = locals.changed() => {
                     sleep(ANNOUNCE_DELAY).await;
                     let local = locals.borrow_and_update();
-                    wanted = local.wanted.iter().map(|entry| (**entry).clone()).collect();
+                    input.set_wanted(local.wanted.iter().map(|entry| (**entry).clone()).collect());
                 }
                 changed = views.changed() => if changed.is_err() {
                     return;
@@ -232,16 +318,19 @@ impl RoutingAnnouncer {
 
             let view = views.borrow_and_update().clone();
             let reports = RoutingReports::read(&view);
-            let report = RoutingReport {
-                wanted: wanted.clone(),
-                agreed: reports.choose_all(view.me()),
-                measured: if is_balancing {
-                    locals.borrow().measured.clone()
-                } else {
-                    reports.pending()
-                },
-                routes: report_routes(plans.borrow().values().flatten()),
-            };
+            input.measured = is_balancing.then(|| locals.borrow().measured.clone());
+            reports
+                .routes()
+                .mark_shared(view.me(), &mut input.routes, &published.routes);
+            let (report, omitted) = reports.next_report(view.me(), &input);
+            let count = omitted.len();
+            if self.omitted_keys.send_replace(omitted).is_empty() && count > 0 {
+                tracing::warn!(
+                    receivers = count,
+                    "too many receivers to agree on all routing keys; the remaining ones route \
+                     remote write by series, and OTLP metrics by their own metrics_by"
+                );
+            }
             if report != published {
                 log_changes(&published.agreed, &report.agreed);
                 let text = serde_json::to_string(&report).unwrap_or_default();
@@ -315,6 +404,49 @@ mod tests {
             let first = &self.reports[0].1.agreed;
             assert!(self.reports.iter().all(|(_, it)| it.agreed == *first));
             Some(self.agreed().get(RECEIVER)?.concat())
+        }
+    }
+
+    #[test]
+    fn report_of_2000_receivers_fits_a_gossip_message() {
+        let mut cluster = RoutingReports::of(&["-", "-", "-"]);
+        let id = |member: &str, number| format!("otelcol.receiver.otlp.{member}_{number}");
+        let inputs = ["a", "b", "c"].map(|member| {
+            let ids = (0..2000).map(|number| id(member, number));
+            let mut keys: BTreeMap<_, _> = ids.map(|id| (id, key("resource"))).collect();
+            keys.insert(id(member, 999), key("service"));
+            keys.insert(id(member, 0), key(&"long".repeat(20_000)));
+            let plans = Vec::from_iter(keys.keys().map(|id| RoutePlan {
+                component: id.as_str().into(),
+                signal: Signal::Metrics,
+                need: RouteNeed::ByDefault {
+                    values: Vec::new(),
+                    digest: u64::MAX,
+                },
+            }));
+            let measured = keys.iter().map(|(id, key)| (id.clone(), key.names.clone()));
+            let mut input = ReportInput {
+                measured: Some(measured.collect()),
+                routes: report_routes(plans.iter()),
+                ..ReportInput::default()
+            };
+            input.set_wanted(keys);
+            assert!(input.wanted.contains_key(&id(member, 999)));
+            (member, input)
+        });
+
+        for (member, input) in inputs.iter().cycle().take(9) {
+            let (report, _) = cluster.next_report(member, input);
+            assert!(json_size(&report) < 45 << 10, "{}", json_size(&report));
+            *cluster.report(member) = report;
+        }
+        // Any other receiver would wait for its key indefinitely.
+        let agreed = cluster.agreed();
+        for (member, input) in &inputs {
+            let (_, omitted) = cluster.next_report(member, input);
+            for id in (0..2000).map(|number| id(member, number)) {
+                assert!(agreed.contains_key(&id) || omitted.contains(&id), "{id}");
+            }
         }
     }
 

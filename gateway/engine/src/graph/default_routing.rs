@@ -71,15 +71,14 @@ struct RoutePlanner<'a> {
     identity: IdentityCheck<'a>,
 }
 
-/// Returns a plan for each signal of each component that can route. `member` is this node's name.
+/// Returns a plan for each signal of each component that can route.
 pub(super) fn plan_routes<'a>(
     nodes: &[&'a PlannedNode],
     connections: &'a Connections<'a>,
-    member: &'a str,
 ) -> Vec<RoutePlan> {
-    let planner = RoutePlanner {
+    let mut planner = RoutePlanner {
         connections,
-        identity: IdentityCheck::new(nodes, connections, member),
+        identity: IdentityCheck::new(nodes, connections),
     };
     let mut plans = Vec::new();
     for &node in nodes {
@@ -99,22 +98,31 @@ pub(super) fn plan_routes<'a>(
 }
 
 impl<'a> RoutePlanner<'a> {
-    fn need(&self, node: &PlannedNode, signal: Signal, later: &[LaterComponent<'a>]) -> RouteNeed {
+    fn need(
+        &mut self,
+        node: &PlannedNode,
+        signal: Signal,
+        later: &[LaterComponent<'a>],
+    ) -> RouteNeed {
         if let Some(need) = self.configured_need(node, signal) {
             return need;
         }
 
         let mut values = Vec::new();
+        let mut digest = 0_u64;
         for component in later {
             match self.identity.local_values(component.node) {
-                Ok(found) => values.extend(found),
-                Err(reason) => return RouteNeed::NodeSpecific(reason),
+                Ok(found) => {
+                    values.extend_from_slice(&found.values);
+                    digest = digest.wrapping_add(found.digest);
+                }
+                Err(reason) => return RouteNeed::NodeSpecific(reason.clone()),
             }
         }
 
         let mut dependents = later.iter().filter(|it| it.depends_on_routing);
         if type_name(node) == SAMPLER || dependents.any(|it| self.needs_routing(it.node, signal)) {
-            return RouteNeed::ByDefault(values);
+            return RouteNeed::ByDefault { values, digest };
         }
         let reason = match signal {
             Signal::Traces => "no later component needs whole traces from it",

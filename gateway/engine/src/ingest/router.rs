@@ -161,14 +161,12 @@ impl ShardRouter {
         Self { is_default, ..self }
     }
 
-    /// Whether requests with this signal must pass [`ShardRouter::submit`]. Metrics do while a member
-    /// lacks default routing, because they must follow the handover that starts or ends it.
+    /// Whether requests with this signal must pass [`ShardRouter::submit`]. Metrics always do, because
+    /// they must follow the handover that starts or ends their routing.
     pub fn handles(&self, signal: Signal) -> bool {
-        let owners = self.cluster.owners().borrow().clone();
-        match self.route_state(&owners, signal) {
-            DefaultRoute::On | DefaultRoute::Undecided => true,
-            DefaultRoute::Unsupported => signal == Signal::Metrics,
-            DefaultRoute::Off => false,
+        signal == Signal::Metrics || {
+            let owners = self.cluster.owners().borrow().clone();
+            self.is_routing(&owners, signal)
         }
     }
 
@@ -214,7 +212,7 @@ impl ShardRouter {
     async fn route(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let (owners, lease) = self.owners_for(&batch).await?;
         if !self.is_routing(&owners, batch.signal()) {
-            return self.store_unrouted(batch).await;
+            return self.store_unrouted(batch, &owners).await;
         }
         let is_routed = self.format.is_routed(batch.signal());
         let Some((me, ring)) = owners.shared().filter(|_| is_routed) else {
@@ -267,19 +265,24 @@ impl ShardRouter {
             return false;
         };
         match self.route_state(owners, signal) {
-            DefaultRoute::On => signal == Signal::Metrics && self.lacks_routing_key(ring),
+            DefaultRoute::On => {
+                signal == Signal::Metrics
+                    && self.lacks_routing_key(ring)
+                    && !self.cluster.omits_routing_key(&self.component)
+            }
             DefaultRoute::Undecided => true,
             DefaultRoute::Off | DefaultRoute::Unsupported => false,
         }
     }
 
-    /// Whether this receiver's series had owners in an earlier ring.
+    /// Whether this receiver's series had owners in an earlier ring, by a known key.
     fn routed_metrics_in(&self, ring: &Ring) -> bool {
-        let route = || {
-            ring.layout()
-                .default_route(&self.component, Signal::Metrics.as_str())
-        };
-        !self.lacks_routing_key(ring) && (!self.is_default || route() == Some(true))
+        !self.lacks_routing_key(ring)
+            && (!self.is_default || self.metrics_decision(ring) == Some(true))
+    }
+
+    fn metrics_decision(&self, ring: &Ring) -> Option<bool> {
+        DefaultRoute::decision(ring.layout(), &self.component, Signal::Metrics)
     }
 
     fn lacks_routing_key(&self, ring: &Ring) -> bool {
@@ -358,13 +361,27 @@ impl ShardRouter {
 
     /// Stores data that has no owner. Metrics wait for the backlogs of their previous owners, if they
     /// had any.
-    async fn store_unrouted(&self, mut batch: Batch) -> Result<AcceptedBatch, Refusal> {
+    async fn store_unrouted(
+        &self,
+        mut batch: Batch,
+        owners: &OwnershipSnapshot,
+    ) -> Result<AcceptedBatch, Refusal> {
         if batch.signal() == Signal::Metrics {
             let tenure = self.cluster.tenure();
-            let all_moved = tenure.moves().iter().find(|it| it.previous.is_none());
-            batch.context.owned_since = all_moved.map_or(0, |key_move| key_move.epoch);
+            let last_routed = tenure.moves().iter().find(|it| match &it.previous {
+                Some((ring, _)) => self.metrics_decision(ring) == Some(true),
+                // This node's own arrival may have ended the routing.
+                None => self.has_unmet_need(owners),
+            });
+            batch.context.owned_since = last_routed.map_or(0, |key_move| key_move.epoch);
         }
         self.intake.submit(&self.unrouted_consumer, batch).await
+    }
+
+    /// Whether some member's configuration needs the routing of metrics, although it is off.
+    fn has_unmet_need(&self, owners: &OwnershipSnapshot) -> bool {
+        owners.ring().and_then(|ring| self.metrics_decision(ring)) == Some(false)
+            || self.route_state(owners, Signal::Metrics) == DefaultRoute::Unsupported
     }
 
     fn is_cut_off(&self, batch: &Batch) -> bool {
@@ -446,7 +463,7 @@ impl ShardRouter {
         tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
         let (current, _lease) = self.owners_for(&shard).await?;
         if !self.is_routing(&current, shard.signal()) {
-            return self.store_unrouted(shard).await;
+            return self.store_unrouted(shard, &current).await;
         }
         let Some((me, ring)) = current.shared() else {
             return self.store(shard).await;

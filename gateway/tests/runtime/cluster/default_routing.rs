@@ -180,11 +180,16 @@ impl RoutingTable {
         self.remote_write("node = sys.env(\"NODE\")", "", differs);
         self.remote_write("node = constants.hostname", "", Some("host name"));
         self.remote_write("region = sys.env(\"REGION\")", "", None);
-        self.remote_write("release = \"RELEASE\"", "", None);
-        self.remote_write("node = \"OWN_NAME\"", "", differs);
+        self.remote_write("replica = \"r-INDEX\"", "", differs);
+        self.remote_write("replica = INDEX", "", differs);
         self.remote_write("node = \"node-0\"", "", None);
         self.remote_write("", "bearer_token = sys.env(\"NODE\")", None);
-        for (value, reason) in [("sys.env(\"NODE\")", differs), ("\"RELEASE\"", None)] {
+        self.remote_write("", "bearer_token = \"t-INDEX\"", None);
+        for (value, reason) in [
+            ("sys.env(\"NODE\")", differs),
+            ("\"r-INDEX\"", differs),
+            ("\"east\"", None),
+        ] {
             let to = self.add("labelled", &format!("value = {value}")) + ".receiver";
             self.receiver("prometheus.receive_http", "metrics", &to, reason);
         }
@@ -216,8 +221,8 @@ async fn default_follows_the_later_components() {
     let cluster = TestCluster::new(2, "");
     let mut nodes = Vec::new();
     for (index, name) in ["node-0", "node-1"].into_iter().enumerate() {
-        let text = table.text.replace("RELEASE", &format!("v{index}"));
-        cluster.set_configuration(&(text.replace("OWN_NAME", name) + DESTINATIONS));
+        let text = table.text.replace("INDEX", &index.to_string());
+        cluster.set_configuration(&(text + DESTINATIONS));
         let environment = vec![("REGION".to_owned(), "east".into())];
         let flags = ["--stability.level=experimental"];
         let mut node = cluster.launch_with(index, name, &flags, environment);

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use super::{ClusterNode, NodeState};
 use crate::{
     batch::Signal,
-    cluster::{
-        DefaultRoute, OwnershipSnapshot, RouteNeed, RoutePlan, RouteStatus, routing::RoutingReports,
-    },
+    cluster::{DefaultRoute, OwnershipSnapshot, RoutePlan, RouteStatus, routing::RoutingReports},
 };
 
 impl ClusterNode {
@@ -28,13 +26,14 @@ impl ClusterNode {
         let Some((node, ring)) = self.node.as_ref().zip(owners.ring()) else {
             return DefaultRoute::Off;
         };
-        let is_needed = || {
-            node.shared.routing.has_plan(|plan| {
-                (&*plan.component, plan.signal) == (component, signal)
-                    && matches!(plan.need, RouteNeed::ByDefault(_))
-            })
-        };
+        let is_needed = || node.shared.routing.needs_route(component, signal);
         DefaultRoute::in_layout(ring.layout(), component, signal, is_needed)
+    }
+
+    /// Whether a receiver's key does not fit this node's report, so that no agreement will follow.
+    pub(crate) fn omits_routing_key(&self, component: &str) -> bool {
+        let node = self.node.as_ref();
+        node.is_some_and(|node| node.shared.routing.omits_key(component))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds what a component adds or filters by that is particular to this node. Routed data would get
 //! the identity of its owner, instead of that of the node that received it.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use syntax::{
     SourceFile, Value,
@@ -41,6 +41,10 @@ const LABEL_SETTINGS: [&str; 7] = [
     "write_relabel_config",
 ];
 
+/// The arguments in which a number or a boolean is data. Elsewhere, except in maps, it is a limit or a
+/// switch.
+const VALUE_ARGUMENTS: [&str; 3] = ["replacement", "value", "values"];
+
 const NODE_SELECTOR: &str = "spec.nodeName";
 
 /// Starts the first line of a converted file, which identifies its original documents. Its literals
@@ -50,7 +54,14 @@ pub const CONVERTED_HEADER: &str = "// Converted from documents with the SHA-256
 pub(super) struct IdentityCheck<'a> {
     nodes: NodesById<'a>,
     connections: &'a Connections<'a>,
-    member: &'a str,
+    /// By component ID. Many receivers can send to the same components.
+    results: HashMap<&'a str, Result<ComponentValues, String>>,
+}
+
+/// What a component adds or filters by. See [`RouteNeed::ByDefault`](crate::cluster::RouteNeed).
+pub(super) struct ComponentValues {
+    pub(super) values: Vec<LocalValue>,
+    pub(super) digest: u64,
 }
 
 /// The text and the nodes from which an expression's value is computed.
@@ -65,15 +76,11 @@ struct ExpressionInputs<'a> {
 }
 
 impl<'a> IdentityCheck<'a> {
-    pub(super) fn new(
-        nodes: &[&'a PlannedNode],
-        connections: &'a Connections<'a>,
-        member: &'a str,
-    ) -> Self {
+    pub(super) fn new(nodes: &[&'a PlannedNode], connections: &'a Connections<'a>) -> Self {
         Self {
             nodes: nodes.iter().map(|node| (&*node.id, *node)).collect(),
             connections,
-            member,
+            results: HashMap::new(),
         }
     }
 
@@ -82,10 +89,19 @@ impl<'a> IdentityCheck<'a> {
     /// # Errors
     /// With the reason, if the component is known to depend on this node's identity.
     pub(super) fn local_values(
-        &self,
+        &mut self,
         component: &'a PlannedNode,
-    ) -> Result<Vec<LocalValue>, String> {
+    ) -> &Result<ComponentValues, String> {
+        if !self.results.contains_key(&*component.id) {
+            let result = self.find_values(component);
+            self.results.insert(&component.id, result);
+        }
+        &self.results[&*component.id]
+    }
+
+    fn find_values(&self, component: &'a PlannedNode) -> Result<ComponentValues, String> {
         let mut values = Vec::new();
+        let mut digest = 0_u64;
         let mut visited = HashSet::new();
         let mut pending = vec![component];
         while let Some(node) = pending.pop() {
@@ -112,7 +128,7 @@ impl<'a> IdentityCheck<'a> {
                 let leaves = leaf_expressions(&attribute.value).into_iter();
                 leaves.map(move |leaf| (attribute, leaf))
             });
-            for (index, (attribute, leaf)) in leaves.enumerate() {
+            for (attribute, leaf) in leaves {
                 let argument = || format!("{} of {id}", attribute.name.text);
                 let mut inputs = ExpressionInputs::default();
                 self.trace(&node.source, &node.references, leaf, &mut inputs);
@@ -126,31 +142,26 @@ impl<'a> IdentityCheck<'a> {
                 }
 
                 let value = match self.connections.evaluate_expression(node, leaf) {
-                    // These are limits and switches.
-                    Value::Bool(_) | Value::Number(_) => continue,
+                    Value::Bool(_) | Value::Number(_) if !is_data(attribute) => continue,
                     Value::String(text) => text.to_string(),
                     other => other.to_string(),
                 };
-                let expression = if inputs.is_external {
-                    format!("{id} {} {}", attribute.name.text, inputs.text)
+                // A sum, because the order and the names of components do not change the data.
+                digest = digest.wrapping_add(xxh3_64(value.as_bytes()));
+                if inputs.is_external {
+                    let expression = format!("{id} {} {}", attribute.name.text, inputs.text);
+                    values.push(local_value(&expression, &value, &argument()));
                 } else if first_line.starts_with(CONVERTED_HEADER) {
                     converted_literals.extend([&*value, "\n"]);
-                    continue;
-                } else if names_member(&value, self.member) {
-                    // A file that was generated for this node differs only in that name.
-                    format!("{id} {index} {}", without_member(&value, self.member))
-                } else {
-                    continue;
-                };
-                values.push(local_value(&expression, &value, argument()));
+                }
             }
             if !converted_literals.is_empty() {
                 let (expression, argument) =
                     (format!("{first_line} {id}"), format!("a setting of {id}"));
-                values.push(local_value(&expression, &converted_literals, argument));
+                values.push(local_value(&expression, &converted_literals, &argument));
             }
         }
-        Ok(values)
+        Ok(ComponentValues { values, digest })
     }
 
     fn detected_values(&self, node: &PlannedNode) -> Result<Option<LocalValue>, String> {
@@ -178,7 +189,7 @@ impl<'a> IdentityCheck<'a> {
                 .iter()
                 .find_map(|name| System.variable(name));
             let argument = format!("{} of {id}", RESOURCE_VARIABLES[0]);
-            local_value(&argument, &value.unwrap_or_default(), argument.clone())
+            local_value(&argument, &value.unwrap_or_default(), &argument)
         }))
     }
 
@@ -303,22 +314,14 @@ fn leaf_expressions(expression: &Expr) -> Vec<&Expr> {
     }
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && !"-_.".contains(it))
+fn is_data(attribute: &Attribute) -> bool {
+    VALUE_ARGUMENTS.contains(&&*attribute.name.text) || matches!(attribute.value, Expr::Object(_))
 }
 
-fn names_member(text: &str, member: &str) -> bool {
-    words(text).any(|word| word == member)
-}
-
-fn without_member(text: &str, member: &str) -> String {
-    words(text).filter(|word| *word != member).collect()
-}
-
-fn local_value(expression: &str, value: &str, argument: String) -> LocalValue {
+fn local_value(expression: &str, value: &str, argument: &str) -> LocalValue {
     LocalValue {
         expression: xxh3_64(expression.as_bytes()),
         value: xxh3_64(value.as_bytes()),
-        argument,
+        argument: argument.into(),
     }
 }
