@@ -17,7 +17,7 @@ use crate::{
     liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONDITION, CONFIGURATION, DEMAND, FEATURES, HANDOVER, LOAD, PEER,
-        PINS, ROUTING, SPREADABLE, STATE, VERSION, WORK, ZONE, format_hex,
+        PINS, ROUTING, SPREADABLE, STATE, TARGETS, VERSION, WORK, ZONE, format_hex,
     },
     spread,
     supervisor::{GossipSupervisor, highest_generation},
@@ -265,6 +265,11 @@ impl Cluster {
     pub async fn pin(&self, pins: &Pins) {
         let publish = |chitchat: &mut Chitchat| publish_pins(chitchat.self_node_state(), pins);
         self.gossip.with(publish).await;
+    }
+
+    /// Publishes a digest of this member's scrape targets.
+    pub async fn set_targets(&self, digest: u64) {
+        self.set(TARGETS, &digest.to_string()).await;
     }
 
     /// Publishes which keys of `subject` this member handles. `None` withdraws the claim.

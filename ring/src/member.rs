@@ -34,6 +34,8 @@ pub struct Member {
     pub pins: Pins,
     /// The keys that it works on, by component.
     pub claims: BTreeMap<String, KeyChecksum>,
+    /// A digest of all scrape targets that it has. 0.3.0 publishes none.
+    pub targets: Option<u64>,
 }
 
 /// A checksum of a set of keys, small enough to gossip. Different sets collide with a probability
@@ -86,6 +88,7 @@ pub(crate) const SPREADABLE: &str = "spreadable";
 pub(crate) const HANDOVER: &str = "handover";
 pub(crate) const CONDITION: &str = "condition";
 pub(crate) const DEMAND: &str = "demand";
+pub(crate) const TARGETS: &str = "targets";
 pub(crate) const PINS: &str = "pins";
 /// The prefix of a claim's key, followed by the component ID.
 pub(crate) const CLAIM: &str = "claim:";
@@ -123,6 +126,7 @@ impl Member {
             load: parsed(value(LOAD)).unwrap_or_default(),
             work: parsed(value(WORK)).unwrap_or_default(),
             pins: read_pins(node),
+            targets: parsed(value(TARGETS)),
             claims: node
                 .key_values()
                 .filter_map(|(key, claim)| {

@@ -65,6 +65,7 @@ pub(crate) use routing::KeyAnnouncement;
 pub use routing::WantedKey;
 pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
+pub use stand_in::TargetKeys;
 pub use status::{ClusterStatus, PeerStatus};
 pub use transfer::{KeyedState, StateChunk, StateExport, StateTransfer, TransferError};
 pub use wire::{PeerAck, PeerRequest};

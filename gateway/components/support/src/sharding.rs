@@ -192,7 +192,9 @@ impl LocalShard {
             (owners.clone(), owners.lease())
         };
         let is_supported = owners.supports(Feature::UrlKeys);
-        let stand_in_keys = cluster.stand_in_keys().borrow().clone();
+        let stand_in_keys = cluster.stand_in_keys();
+        let stand_in_keys = stand_in_keys.borrow().get(&*self.component).cloned();
+        let stand_in_keys = stand_in_keys.unwrap_or_default();
         let assign = |item: &ItemKeys| {
             let key = if is_supported {
                 item.key
@@ -214,9 +216,14 @@ impl LocalShard {
     }
 
     /// Reports the assigned keys and the zones of all targets, for stand-ins and the status.
-    pub fn record_targets(&self, targets: impl Iterator<Item = (RingKey, Option<ZoneId>)>) {
+    pub fn record_targets(
+        &self,
+        sharded: impl Iterator<Item = (RingKey, Option<ZoneId>)>,
+        host_local: impl Iterator<Item = RingKey>,
+    ) {
         if let Some((cluster, _)) = &self.clustered {
-            cluster.record_targets(&self.component, &targets.collect::<Vec<_>>());
+            let (sharded, host_local) = (Vec::from_iter(sharded), Vec::from_iter(host_local));
+            cluster.record_targets(&self.component, &sharded, &host_local);
         }
     }
 

@@ -40,10 +40,6 @@ impl OwnershipAudit {
         self.all.keys
     }
 
-    pub(super) fn has_mismatch(&self) -> bool {
-        self.differs_since.is_some()
-    }
-
     /// Like [`OwnershipAudit::seen`]. During a rollout that renames the component, the other members'
     /// claims are among those for components that this node lacks.
     pub(super) fn seen_with(

@@ -7,7 +7,7 @@ mod startup;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -40,7 +40,7 @@ use super::{
     ownership::PreviousRing,
     roster::Roster,
     routing::{KeyAnnouncement, RoutingAnnouncer, RoutingReports},
-    stand_in::StandIns,
+    stand_in::{LocalTargets, TargetKeys},
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
     zones::{TargetLocality, ZoneStatus},
@@ -133,7 +133,7 @@ pub(super) struct NodeState {
     pub(super) cluster: Arc<Cluster>,
     pub(super) roster: Arc<Mutex<Roster>>,
     pub(super) routing: RoutingAnnouncer,
-    pub(super) stand_ins: Arc<StandIns>,
+    pub(super) targets: Arc<LocalTargets>,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
@@ -469,32 +469,44 @@ impl ClusterNode {
     }
 
     /// Records all targets of a component for stand-ins and the status, until
-    /// [`ClusterNode::withdraw`].
-    pub fn record_targets(&self, component: &str, targets: &[(RingKey, Option<ZoneId>)]) {
+    /// [`ClusterNode::withdraw`]. Every node scrapes its own `host_local` targets.
+    pub fn record_targets(
+        &self,
+        component: &str,
+        sharded: &[(RingKey, Option<ZoneId>)],
+        host_local: &[RingKey],
+    ) {
         let owners = self.owners.borrow().clone();
         if let Some((node, ring)) = self.node.as_ref().zip(owners.ring()) {
-            let keys = targets.iter().map(|(key, _)| *key).collect();
-            let stand_ins = &node.shared.stand_ins;
-            stand_ins.targets.lock().insert(component.to_owned(), keys);
+            let keys = sharded.iter().map(|(key, _)| *key).collect();
+            node.shared.targets.record(component, keys, host_local);
 
-            let counts = TargetLocality::count(ring, targets.iter().copied());
+            let counts = TargetLocality::count(ring, sharded.iter().copied());
             let mut localities = node.shared.localities.lock();
             localities.insert(component.to_owned(), counts);
         }
     }
 
-    /// Subscribes to the targets that this node scrapes because their owners' configurations lack them.
-    pub fn stand_in_keys(&self) -> watch::Receiver<HashSet<RingKey>> {
+    /// Reports that the configuration or a module is being replaced. Other members stand in for the
+    /// targets that this removes.
+    pub(crate) fn record_reload(&self) {
+        if let Some(node) = &self.node {
+            node.shared.targets.record_reload();
+        }
+    }
+
+    /// Subscribes to the targets that this node scrapes because their owners lack them.
+    pub fn stand_in_keys(&self) -> watch::Receiver<TargetKeys> {
         self.node.as_ref().map_or_else(
             || watch::Sender::default().subscribe(),
-            |node| node.shared.stand_ins.keys.subscribe(),
+            |node| node.shared.targets.stand_in_keys(),
         )
     }
 
-    /// Whether another member may be scraping targets that this node's configuration has lacked.
-    pub fn has_stand_in(&self) -> bool {
+    /// Whether another member may be scraping a target because this node has lacked it.
+    pub fn has_stand_in(&self, key: RingKey) -> bool {
         let node = self.node.as_ref();
-        node.is_some_and(|node| node.shared.stand_ins.is_replaced())
+        node.is_some_and(|node| node.shared.targets.has_stand_in(key))
     }
 
     /// Reports that a target has moved to this node, as after a change of its zone or address. The
@@ -528,7 +540,7 @@ impl ClusterNode {
         };
         node.shared.audits(|audits| audits.remove(component));
         node.shared.localities.lock().remove(component);
-        node.shared.stand_ins.targets.lock().remove(component);
+        node.shared.targets.remove(component);
         node.shared.cluster.set_claim(component, None).await;
     }
 
@@ -685,11 +697,6 @@ impl NodeState {
     /// The number of targets that the clustered components know of.
     pub(super) fn known_targets(&self) -> u64 {
         self.audits(|audits| audits.values().map(OwnershipAudit::known_keys).sum())
-    }
-
-    /// Whether some component's keys differ from those that the members have claimed.
-    pub(super) fn has_claim_mismatch(&self) -> bool {
-        self.audits(|audits| audits.values().any(OwnershipAudit::has_mismatch))
     }
 
     pub(super) fn gossip(&self) -> Health {

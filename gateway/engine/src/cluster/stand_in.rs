@@ -1,140 +1,289 @@
-//! Finds a *stand-in* for each scrape target that its owner's configuration lacks.
+//! Finds a *stand-in* for each scrape target that its owner lacks, as during a rollout.
 //!
-//! While a rollout changes a target's URL, the owner of the old URL may have the new one, and the
-//! other way round. Neither would scrape it.
+//! Each key has an order of the members that starts with its owner. The first member that has the
+//! target scrapes it. Members gossip a digest of their targets, so only members whose targets
+//! differ are queried.
+
+mod targets;
+#[cfg(test)]
+mod tests;
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::future::join_all;
-use parking_lot::Mutex;
-use ring::RingKey;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use ring::{KeyChecksum, Ring, RingKey};
+use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh64::xxh64;
 
-use super::{PeerAck, PeerFuture, PeerHandler, PeerLink, PeerRequest, node::NodeState};
-use crate::batch::MemoryReservation;
+pub use self::targets::TargetKeys;
+use self::targets::query_member;
+pub(super) use self::targets::{LocalTargets, TARGETS_HANDLER};
+use super::{PeerLink, node::NodeState};
 
-/// No component has this ID.
-pub(super) const TARGETS_HANDLER: &str = "check scrape targets";
+/// How often the members' digests are compared.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the owners are queried while their claims do not add up.
-const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a search is repeated although no digest has changed. Removed targets expire, and other
+/// members expect a reminder of the stand-ins.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long after its last query a member may still be standing in.
-const STAND_IN_RETENTION: Duration = Duration::from_secs(30);
+/// How long the claim of a 0.3.0 member must differ before this node stands in for it. This outlasts
+/// the usual refresh interval of service discovery.
+const CLAIM_MISMATCH_MIN: Duration = Duration::from_secs(90);
 
-/// The characters of a response, which has one for each key of the query.
-const KNOWN: char = '+';
-const UNKNOWN: char = '-';
-
-#[derive(Debug, Default)]
-pub(super) struct StandIns {
-    /// The keys of all clustered targets in this node's configuration, by component ID.
-    pub(super) targets: Mutex<BTreeMap<String, HashSet<RingKey>>>,
-    /// The keys for which this node stands in.
-    pub(super) keys: watch::Sender<HashSet<RingKey>>,
-    /// When this node last reported a key as unknown.
-    last_unknown: Mutex<Option<Instant>>,
-}
-
-impl StandIns {
-    /// Whether another member may be standing in for this node.
-    pub(super) fn is_replaced(&self) -> bool {
-        let last_unknown = *self.last_unknown.lock();
-        last_unknown.is_some_and(|time| time.elapsed() < STAND_IN_RETENTION)
-    }
-
-    /// Keeps [`StandIns::keys`] current for as long as the node is a member.
-    pub(super) async fn run(node: Arc<NodeState>, link: Arc<dyn PeerLink>) {
-        let mut previous = HashSet::new();
-        loop {
-            sleep(QUERY_INTERVAL).await;
-            let mut unknown = HashSet::new();
-            if node.is_admitted() && (!previous.is_empty() || node.has_claim_mismatch()) {
-                let queries = candidates_by_owner(&node).into_iter();
-                let queries = queries.map(|(owner, keys)| query_owner(&*link, owner, keys));
-                unknown.extend(join_all(queries).await.into_iter().flatten());
+/// Keeps [`LocalTargets::stand_in_keys`] current for as long as the node is a member.
+pub(super) async fn run(node: Arc<NodeState>, link: Arc<dyn PeerLink>) {
+    let mut search = StandInSearch::default();
+    loop {
+        node.cluster.set_targets(node.targets.digest()).await;
+        let owners = node.owners().borrow().clone();
+        let view = node.view();
+        let shared = owners
+            .shared()
+            .filter(|(me, ring)| ring.contains(me) && node.is_admitted() && !view.is_superseded());
+        match shared {
+            // Until the members agree on the ring, they may have other keys for the same targets.
+            Some(_) if !owners.is_agreed() => {}
+            Some((me, ring)) => {
+                let reports = view.members().map(|member| {
+                    let report = match member.targets {
+                        Some(digest) => TargetReport::Digest(digest),
+                        None => TargetReport::Claims(&member.claims),
+                    };
+                    (member.name.as_str(), report)
+                });
+                let round = SearchRound {
+                    me,
+                    ring,
+                    fingerprint: owners.fingerprint(),
+                    reports: reports.collect(),
+                    targets: &node.targets,
+                    link: &*link,
+                };
+                search.advance(&round).await;
             }
-
-            // An owner that is starting or reloading lacks its targets for a moment.
-            let confirmed: HashSet<_> = unknown.intersection(&previous).copied().collect();
-            if *node.stand_ins.keys.borrow() != confirmed {
-                tracing::info!(
-                    targets = confirmed.len(),
-                    "scraping the targets that their owners' configurations lack"
-                );
-                node.stand_ins.keys.send_replace(confirmed);
+            None => {
+                search = StandInSearch::default();
+                node.targets.set_stand_in_keys(TargetKeys::new());
             }
-            previous = unknown;
         }
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// The keys whose owners run another configuration. The members that run this node's divide them.
-fn candidates_by_owner(node: &NodeState) -> BTreeMap<String, Vec<RingKey>> {
-    let mut candidates = BTreeMap::<String, Vec<RingKey>>::new();
-    let owners = node.owners().borrow().clone();
-    let Some((me, ring)) = owners.shared() else {
-        return candidates;
-    };
-    let view = node.view();
-    let configuration = |name: &str| view.member(name).map(|member| &member.configuration);
-    let members = ring.members().iter().map(String::as_str);
-    let alike: Vec<&str> = members
-        .filter(|name| configuration(name) == configuration(me))
-        .collect();
-    let Some(index) = alike.iter().position(|name| *name == me) else {
-        return candidates;
-    };
+/// What a member gossips about its targets.
+#[derive(Clone, Copy)]
+enum TargetReport<'a> {
+    /// See [`LocalTargets::digest`].
+    Digest(u64),
+    /// A 0.3.0 member reports only the keys that it scrapes, and cannot be queried.
+    Claims(&'a BTreeMap<String, KeyChecksum>),
+}
 
-    for key in node.stand_ins.targets.lock().values().flatten() {
-        if key.position() % alike.len() as u64 == index as u64
-            && let Some(owner) = ring.owner(*key).filter(|owner| !alike.contains(owner))
+/// How a member's targets differ from this node's.
+#[derive(PartialEq)]
+enum TargetDifference {
+    /// It has this other digest.
+    Digest(u64),
+    /// It runs 0.3.0, and may lack any target of these components.
+    Components(BTreeSet<String>),
+}
+
+/// A search with the same inputs has the same result.
+#[derive(Default, PartialEq)]
+struct SearchInputs {
+    ring: u64,
+    digest: u64,
+    /// By member.
+    differences: BTreeMap<String, TargetDifference>,
+}
+
+/// The cluster as this node sees it at one check.
+struct SearchRound<'a> {
+    me: &'a str,
+    ring: &'a Ring,
+    fingerprint: u64,
+    reports: BTreeMap<&'a str, TargetReport<'a>>,
+    targets: &'a LocalTargets,
+    link: &'a dyn PeerLink,
+}
+
+#[derive(Default)]
+struct StandInSearch {
+    /// Since when a member's digest, or with a component ID its claim, has differed.
+    mismatches: HashMap<(String, Option<String>), Instant>,
+    /// The targets that the last search found on no earlier member.
+    found: TargetKeys,
+    /// The inputs and time of the last search, if it was complete and confirmed the one before.
+    settled: Option<(SearchInputs, Instant)>,
+}
+
+impl StandInSearch {
+    async fn advance(&mut self, round: &SearchRound<'_>) {
+        let digest = round.targets.digest();
+        let inputs = SearchInputs {
+            ring: round.fingerprint,
+            digest,
+            differences: self.compare_reports(round, digest),
+        };
+        if let Some((settled, time)) = &self.settled
+            && *settled == inputs
+            && time.elapsed() < REPEAT_INTERVAL
         {
-            candidates.entry(owner.to_owned()).or_default().push(*key);
+            return;
         }
+
+        let (found, is_complete) = if inputs.differences.is_empty() {
+            (TargetKeys::new(), true)
+        } else {
+            self.search(round, &inputs.differences).await
+        };
+
+        // Members discover a new target at slightly different times, so one search is not enough.
+        let mut confirmed = found.clone();
+        retain_keys(&mut confirmed, |id, key| contains_key(&self.found, id, key));
+        self.settled = (is_complete && confirmed == found).then(|| (inputs, Instant::now()));
+        self.found = found;
+        round.targets.set_stand_in_keys(confirmed);
     }
-    candidates
+
+    /// Returns the differences that have lasted. Gossip makes every change look like a brief one.
+    fn compare_reports(
+        &mut self,
+        round: &SearchRound<'_>,
+        digest: u64,
+    ) -> BTreeMap<String, TargetDifference> {
+        let previous = std::mem::take(&mut self.mismatches);
+        let mut has_lasted = |member: &str, component: Option<&String>, minimum: Duration| {
+            let subject = (member.to_owned(), component.cloned());
+            let since = previous.get(&subject).copied().unwrap_or_else(Instant::now);
+            self.mismatches.insert(subject, since);
+            since.elapsed() >= minimum
+        };
+
+        let mut differences = BTreeMap::new();
+        for (&member, &report) in round.reports.iter().filter(|(name, _)| **name != round.me) {
+            let difference = match report {
+                TargetReport::Digest(other) => (other != digest
+                    && has_lasted(member, None, CHECK_INTERVAL))
+                .then_some(TargetDifference::Digest(other)),
+                TargetReport::Claims(claims) => {
+                    let mut expected = round.targets.expected_claims(round.ring, member);
+                    expected.retain(|id, expected| match claims.get(id) {
+                        Some(claim) if *claim == *expected => false,
+                        Some(_) => has_lasted(member, Some(id), CLAIM_MISMATCH_MIN),
+                        None => has_lasted(member, Some(id), CHECK_INTERVAL),
+                    });
+                    (!expected.is_empty())
+                        .then(|| TargetDifference::Components(expected.into_keys().collect()))
+                }
+            };
+            differences.extend(difference.map(|difference| (member.to_owned(), difference)));
+        }
+        differences
+    }
+
+    /// Returns the targets that no earlier member has, and whether all members responded.
+    async fn search(
+        &self,
+        round: &SearchRound<'_>,
+        differences: &BTreeMap<String, TargetDifference>,
+    ) -> (TargetKeys, bool) {
+        let local = round.targets.keys();
+        let standing_in = round.targets.stand_in_keys().borrow().clone();
+        let claimed: HashSet<RingKey> = self.found.values().flatten().copied().collect();
+        let mut open = local.clone();
+        retain_keys(&mut open, |_, key| round.ring.owner(key) != Some(round.me));
+
+        let mut is_complete = true;
+        // The owners have most targets, which leaves few keys for the other members.
+        for members_of in [SearchRound::owner, SearchRound::earlier_stand_ins] {
+            let mut questions = BTreeMap::<&str, HashSet<RingKey>>::new();
+            for &key in open.values().flatten() {
+                for member in members_of(round, key) {
+                    questions.entry(member).or_default().insert(key);
+                }
+            }
+            let queries = questions.iter().map(|(member, keys)| {
+                let claimed = &claimed;
+                async move {
+                    match differences.get(*member)? {
+                        TargetDifference::Digest(_) => {
+                            query_member(round.link, member, keys, claimed).await
+                        }
+                        TargetDifference::Components(_) => None,
+                    }
+                }
+            });
+            let responses = join_all(queries.collect::<Vec<_>>()).await;
+
+            for ((member, keys), response) in questions.iter().zip(responses) {
+                let difference = differences.get(*member);
+                is_complete &=
+                    response.is_some() || !matches!(difference, Some(TargetDifference::Digest(_)));
+                let is_missing = |id: &str, key| match (difference, &response) {
+                    (None, _) => false,
+                    (Some(TargetDifference::Components(ids)), _) => ids.contains(id),
+                    (Some(_), Some(remote)) => !has_counterpart(&local, remote, id, key),
+                    // A failed query changes nothing.
+                    (Some(_), None) => contains_key(&standing_in, id, key),
+                };
+                retain_keys(&mut open, |id, key| {
+                    !keys.contains(&key) || is_missing(id, key)
+                });
+            }
+        }
+        (open, is_complete)
+    }
 }
 
-/// Returns the keys that the owner reports as unknown.
-async fn query_owner(link: &dyn PeerLink, owner: String, keys: Vec<RingKey>) -> Vec<RingKey> {
-    let body = keys.iter().flat_map(|key| key.position().to_be_bytes());
-    let request = PeerRequest {
-        body: body.collect::<Bytes>(),
-        ..PeerRequest::empty(TARGETS_HANDLER)
-    };
-    let response = link.send(&owner, request).await.ok();
-    let flags = response.and_then(|ack| ack.message).unwrap_or_default();
-    let flagged = keys.into_iter().zip(flags.chars());
-    flagged
-        .filter_map(|(key, flag)| (flag == UNKNOWN).then_some(key))
-        .collect()
+impl<'a> SearchRound<'a> {
+    fn owner(&self, key: RingKey) -> Vec<&'a str> {
+        self.ring.owner(key).into_iter().collect()
+    }
+
+    /// The members between the owner and this node. Rendezvous hashing spreads the owner's targets
+    /// evenly. A 0.3.0 member never stands in.
+    fn earlier_stand_ins(&self, key: RingKey) -> Vec<&'a str> {
+        let rank = |member: &str| xxh64(member.as_bytes(), key.position());
+        let owner = self.ring.owner(key);
+        let members = self.ring.members().iter().map(String::as_str);
+        members
+            .filter(|member| Some(*member) != owner && rank(member) < rank(self.me))
+            .filter(|member| matches!(self.reports.get(*member), Some(TargetReport::Digest(_))))
+            .collect()
+    }
 }
 
-impl PeerHandler for StandIns {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let targets = self.targets.lock();
-        let (positions, _) = request.body.as_chunks::<8>();
-        let flags = positions.iter().map(|position| {
-            let key = RingKey::from_hash(u64::from_be_bytes(*position));
-            let is_known = targets.values().any(|keys| keys.contains(&key));
-            if is_known { KNOWN } else { UNKNOWN }
-        });
-        let flags: String = flags.collect();
-        if flags.contains(UNKNOWN) {
-            *self.last_unknown.lock() = Some(Instant::now());
-        }
-        Box::pin(std::future::ready(Ok(PeerAck {
-            rejected: 0,
-            message: Some(flags),
-        })))
+/// Whether a member has this node's target. Components that only one of the two runs may have been
+/// renamed, so those with the key are paired in the order of their IDs.
+fn has_counterpart(local: &TargetKeys, remote: &TargetKeys, component: &str, key: RingKey) -> bool {
+    if let Some(keys) = remote.get(component) {
+        return keys.contains(&key);
     }
+    let unpaired_local = local.iter().filter(|(id, keys)| {
+        id.as_str() <= component && !remote.contains_key(*id) && keys.contains(&key)
+    });
+    let unpaired_remote = remote
+        .iter()
+        .filter(|(id, keys)| !local.contains_key(*id) && keys.contains(&key));
+    unpaired_remote.count() >= unpaired_local.count()
+}
+
+fn contains_key(targets: &TargetKeys, component: &str, key: RingKey) -> bool {
+    targets
+        .get(component)
+        .is_some_and(|keys| keys.contains(&key))
+}
+
+/// Also removes the components that have no keys left.
+fn retain_keys(targets: &mut TargetKeys, keep: impl Fn(&str, RingKey) -> bool) {
+    targets.retain(|component, keys| {
+        keys.retain(|key| keep(component, *key));
+        !keys.is_empty()
+    });
 }

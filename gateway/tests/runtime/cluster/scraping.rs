@@ -172,6 +172,31 @@ async fn rollout_leaves_no_target_unscraped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rollout_of_an_environment_variable_leaves_no_target_unscraped() {
+    let targets = MockTargets::start(TARGETS).await;
+    let all =
+        configuration(&targets).replace("targets = [", "targets = {\"none\" = [], \"all\" = [");
+    let cluster = TestCluster::new(3, &all.replace("\t]\n", "\t]}[sys.env(\"TARGETS\")]\n"));
+    let launch = |index: usize, selection: &str| {
+        let environment = vec![("TARGETS".to_owned(), selection.into())];
+        cluster.launch_with(index, &format!("node-{index}"), &[], environment)
+    };
+    let mut nodes: Vec<_> = (0..3).map(|index| launch(index, "none")).collect();
+    for node in &mut nodes {
+        node.ready().await;
+    }
+
+    for index in 0..3 {
+        nodes[index].process.terminate(TIMEOUT).await.unwrap();
+        nodes[index] = launch(index, "all");
+        nodes[index].ready().await;
+        until_active(&nodes).await;
+        until_sharded(&nodes[..=index]).await;
+        each_has_one_scraper(&targets).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_node_restarts_no_receiver_that_keeps_its_owner() {
     let targets = MockTargets::start(TARGETS).await;
     let address = targets.address;

@@ -319,13 +319,14 @@ impl<W: Scraper> ScrapeLoops<W> {
         let (assigned, lease) = self.shard.acquire_with_lease(&keys).await;
 
         let cluster = self.ctx.services().cluster();
-        let has_stand_in = cluster.has_stand_in();
         let mut remote = self.pool.remote_instances.lock();
         let mut has_moved = false;
         for (wanted, assigned) in self.wanted.values_mut().zip(assigned) {
             let is_owned = assigned.is_owned || wanted.target.is_host_local();
-            let was_remote = has_stand_in || wanted.instance.is_some_and(|it| remote.contains(it));
-            has_moved |= is_owned && !wanted.is_owned && was_remote;
+            if is_owned && !wanted.is_owned {
+                has_moved |= wanted.instance.is_some_and(|it| remote.contains(it))
+                    || cluster.has_stand_in(assigned.key);
+            }
             wanted.key = assigned.key;
             wanted.is_owned = is_owned;
         }
@@ -337,9 +338,14 @@ impl<W: Scraper> ScrapeLoops<W> {
             remote.update(targets.filter_map(|it| Some((it.instance?, it.is_owned))));
         }
 
-        let sharded = self.wanted.values().filter(|it| !it.target.is_host_local());
-        self.shard
-            .record_targets(sharded.map(|it| (it.key, it.target.zone)));
+        let (host_local, sharded): (Vec<_>, Vec<_>) = self
+            .wanted
+            .values()
+            .partition(|it| it.target.is_host_local());
+        self.shard.record_targets(
+            sharded.iter().map(|it| (it.key, it.target.zone)),
+            host_local.iter().map(|it| it.key),
+        );
         std::mem::replace(&mut self.lease, lease)
     }
 

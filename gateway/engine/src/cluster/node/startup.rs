@@ -35,7 +35,7 @@ use crate::{
         roster::Roster,
         routing::RoutingAnnouncer,
         rpc::{self, PeerClient, PeerServer},
-        stand_in::{StandIns, TARGETS_HANDLER},
+        stand_in::{self, TARGETS_HANDLER},
         withdrawal::WithdrawalMonitor,
     },
     error::{ComponentError, ErrorContext},
@@ -140,7 +140,7 @@ impl ClusterNode {
             let mut tasks = running.tasks.lock().await;
             tasks.spawn(joiner.run(shared.clone()));
             tasks.spawn(probe_peer_ports(shared.roster.clone()));
-            tasks.spawn(StandIns::run(shared.clone(), running.link.clone()));
+            tasks.spawn(stand_in::run(shared.clone(), running.link.clone()));
         }
         Ok(node)
     }
@@ -174,7 +174,7 @@ impl ClusterNode {
             cluster: cluster.clone(),
             roster: roster.clone(),
             routing: RoutingAnnouncer::default(),
-            stand_ins: Arc::default(),
+            targets: Arc::default(),
             views: cluster.views(),
             admission: Mutex::new(admission),
             audits: Mutex::default(),
@@ -226,7 +226,7 @@ impl ClusterNode {
 
         self.node = Some(Arc::new(RunningNode {
             writer: OrderStamp::writer_id(view.me()),
-            _targets_handler: self.register_handler(TARGETS_HANDLER, shared.stand_ins.clone()),
+            _targets_handler: self.register_handler(TARGETS_HANDLER, shared.targets.clone()),
             shared,
             link,
             clock,

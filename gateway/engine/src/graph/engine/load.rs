@@ -112,6 +112,9 @@ impl Engine {
             if fetches.is_empty() && listeners == bound {
                 let pause = is_configuration.then(|| ReaderPause::begin(&state, &prepared));
                 let pause = OptionFuture::from(pause).await;
+                if is_configuration {
+                    self.services.cluster().record_reload();
+                }
                 sockets.commit();
                 state.files = files;
                 let summary = self.swap_with_readers(&mut state, prepared, is_configuration);
