@@ -6,6 +6,7 @@
 //! WAL -> QueueConsumer (per destination, signal and tenant) -> merge -> Destination::send -> ack
 //! ```
 
+mod accounts;
 mod arrivals;
 mod batch_record;
 mod bisect;
@@ -40,6 +41,8 @@ mod tests;
 mod uplink;
 mod verdict;
 
+pub(crate) use accounts::earlier_account_owner;
+pub use accounts::{QueuedAccounts, prepare_adoption};
 pub(crate) use batch_record::record_of_frame;
 pub use batch_record::{batch_of, body_of, record_of};
 pub use bisect::error_parser::{RejectionRules, split_by_reason};

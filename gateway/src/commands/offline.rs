@@ -145,6 +145,7 @@ fn adopt_offline(options: &AdoptOptions) -> Result<Adopted, OfflineError> {
         &options.log.storage,
         &options.from,
         &is_ordered,
+        &delivery::prepare_adoption,
         &|done, all| {
             bar.set_length(all);
             bar.set_position(done);

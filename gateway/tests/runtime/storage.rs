@@ -1,5 +1,6 @@
 //! Tests of queues, dead letters and the WAL in the `corten` binary.
 
+mod accounts;
 mod acknowledgement;
 mod dead_letters;
 mod forwarding;

@@ -53,11 +53,12 @@ pub fn adopt_telling(
     from: &Path,
     report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
-    adopt_in_order(path, from, &|_| false, report_progress)
+    adopt_in_order(path, from, &|_| false, &|_, _| Ok(()), report_progress)
 }
 
 /// Like [`adopt_telling`], but the queues whose names `is_ordered` accepts end up sorted by the
 /// time of acceptance: their own pending records are written again between the adopted ones.
+/// `prepare` receives the source and the target before any record is copied.
 ///
 /// # Errors
 /// As [`adopt`].
@@ -65,6 +66,7 @@ pub fn adopt_in_order(
     path: &Path,
     from: &Path,
     is_ordered: &dyn Fn(&str) -> bool,
+    prepare: &dyn Fn(&Wal, &Wal) -> Result<(), Error>,
     report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
     let canonicalize = |path: &Path| path.canonicalize().ok();
@@ -83,6 +85,7 @@ pub fn adopt_in_order(
     let (source, identity) = open_with_identity(&options)?;
 
     let target = Wal::open(Options::new(path))?;
+    prepare(&source, &target).map_err(|error| wal_failure("prepare the adoption", &error))?;
     transfer_records(
         &target,
         &source,

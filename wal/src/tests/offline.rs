@@ -329,7 +329,13 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
         }
         log.close();
     }
-    let adopted = offline::adopt_in_order(&here, &there, &|name| name == "ordered", &|_, _| {});
+    let adopted = offline::adopt_in_order(
+        &here,
+        &there,
+        &|name| name == "ordered",
+        &|_, _| Ok(()),
+        &|_, _| {},
+    );
     assert_eq!(adopted.unwrap().taken.records, 3);
 
     let log = open(&here);

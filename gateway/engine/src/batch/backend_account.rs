@@ -41,7 +41,12 @@ impl BackendAccount {
         self.0 != 0 && other.0 != 0 && difference & URL_BITS != 0 && difference & !URL_BITS != 0
     }
 
-    /// The account for which the queues of a destination hold data.
+    /// This account with the URLs of `other`.
+    pub(crate) fn with_urls_of(self, other: Self) -> Self {
+        Self((other.0 & URL_BITS) | (self.0 & !URL_BITS))
+    }
+
+    /// The account for which a destination last queued data.
     pub fn recorded(wal: &wal::Wal, destination: &str) -> Self {
         let counter = wal.open_counter(&format!("{ACCOUNT_COUNTER}{destination}"));
         Self(counter.map_or(0, |counter| counter.get()))

@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::history::endpoint_history_owner;
 use self::history::{EndpointHistory, RecordedEndpoint};
+use super::accounts::QueuedAccounts;
 use crate::{
     services::{BackendAccount, Services, SharedEndpoint},
     telemetry::redact,
@@ -31,7 +32,7 @@ pub struct EndpointIdentity {
     /// Whether the key is a name from the configuration.
     pub is_named: bool,
     /// Where its data ends up: the URL, tenant and account. It identifies an endpoint whose key has
-    /// changed. Only a hash of it is stored.
+    /// changed. Only a hash of it is stored. If the key is a URL, this starts with that URL and a space.
     pub target: String,
 }
 
@@ -63,6 +64,28 @@ impl EndpointIdentity {
 
     fn fingerprint(&self) -> u64 {
         xxh3_64(self.target.as_bytes())
+    }
+
+    /// Derives the account of a previous endpoint from this one's. The previous fingerprint stands in
+    /// for each part that differs. It covers the URL too, so it shows whether the tenant, user or
+    /// headers differ only if the previous key contains the whole URL.
+    fn infer_account(
+        &self,
+        own: BackendAccount,
+        previous_key: &str,
+        previous_fingerprint: u64,
+    ) -> Option<BackendAccount> {
+        let has_whole_url = previous_key.contains(':') && !previous_key.contains("(secret)");
+        if !has_whole_url || previous_fingerprint == self.fingerprint() {
+            return None;
+        }
+        let previous_url = without_key_hash(previous_key).replace('|', "/");
+        let (url, rest) = self.target.split_once(' ')?;
+        let unknown = BackendAccount::from_bits(previous_fingerprint);
+        let has_same_rest =
+            xxh3_64(format!("{previous_url} {rest}").as_bytes()) == previous_fingerprint;
+        let owner = if has_same_rest { own } else { unknown };
+        Some(owner.with_urls_of(if previous_url == url { own } else { unknown }))
     }
 }
 
@@ -129,6 +152,7 @@ impl EndpointSet {
         self.mapping.get_or_init(|| {
             let mut history = EndpointHistory::load(wal, &self.component);
             let (names, replaced) = self.assign(&history);
+            self.infer_accounts(wal, &history, &names, &replaced);
             let list = names
                 .iter()
                 .zip(&self.endpoints)
@@ -152,6 +176,34 @@ impl EndpointSet {
             }
             QueueMapping { names, successors }
         })
+    }
+
+    /// Records what the previous list shows about the accounts of queues that 0.3.0 wrote, which have
+    /// no recorded account.
+    fn infer_accounts(
+        &self,
+        wal: &wal::Wal,
+        history: &EndpointHistory,
+        names: &[Arc<str>],
+        replaced: &[(String, usize)],
+    ) {
+        let infer = |old: &RecordedEndpoint| {
+            let successor = replaced.iter().find(|(name, _)| *name == old.name);
+            let kept = names.iter().position(|name| **name == *old.name);
+            let at = kept.or(successor.map(|(_, at)| *at))?;
+            let key = old.name.split_once('#').map(|(_, key)| key);
+            let key = key.or(history.default_key.as_deref())?;
+            self.endpoints[at].infer_account(*self.accounts[at].get()?, key, old.fingerprint)
+        };
+        for old in history.list.iter().flatten() {
+            if BackendAccount::recorded(wal, &old.name) == BackendAccount::default()
+                && let Some(account) = infer(old)
+                && let Err(error) =
+                    QueuedAccounts::from_bits(&[account.to_bits()]).pass_to(wal, &old.name)
+            {
+                tracing::warn!(component = %self.component, "failed to record the account of queued data: {error}");
+            }
+        }
     }
 
     /// Returns the queue name of each endpoint, and the queue names of the removed endpoints, each
@@ -308,6 +360,15 @@ impl QueueName {
         }
     }
 
+    /// The account that is inferred for this endpoint's data if 0.3.0 queued it, and an unrelated
+    /// endpoint has replaced it since.
+    pub(super) fn unrecorded_account(&self) -> BackendAccount {
+        match self {
+            Self::Known(_) => BackendAccount::default(),
+            Self::Endpoint(set, at) => BackendAccount::from_bits(set.endpoints[*at].fingerprint()),
+        }
+    }
+
     /// Registers the name that a destination has on every node, for the shared log.
     pub(super) fn register_shared_name(&self, services: &Services, account: BackendAccount) {
         let list: (Arc<[SharedEndpoint]>, usize) = match self {
@@ -402,6 +463,17 @@ fn with_key_hash(key: &str, redacted: &str) -> String {
         return key.to_owned();
     }
     format!("{redacted}~{:06x}", xxh3_64(key.as_bytes()) >> 40)
+}
+
+/// Removes the hash that distinguishes endpoints with the same URL.
+fn without_key_hash(key: &str) -> &str {
+    let is_hash = |hash: &str| {
+        matches!(hash.len(), 6 | 16) && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    match key.rsplit_once('~') {
+        Some((url, hash)) if is_hash(hash) => url,
+        _ => key,
+    }
 }
 
 /// Makes a name or URL usable in a queue name, where a slash is a separator.

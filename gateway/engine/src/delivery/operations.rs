@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
+    accounts::QueuedAccounts,
     handoff::clear_rules_endpoint,
     record::{self, RecordError},
 };
@@ -215,11 +216,13 @@ impl QueueAdmin {
         list
     }
 
-    /// Whether the data of `from` may move to the running destination `to` without an operator's
-    /// command.
-    pub fn may_follow(&self, from: &str, to: &str) -> bool {
-        let account = |name| BackendAccount::recorded(self.services.wal(), name);
-        !account(from).is_unrelated_to(account(to))
+    /// Returns whether the data of `from` may move to the running destination `to` without an
+    /// operator's command. If so, the data keeps its accounts there.
+    pub fn admit_automatic_move(&self, from: &str, to: &str) -> bool {
+        let wal = self.services.wal();
+        let queued = QueuedAccounts::load(wal, from);
+        !queued.is_unrelated_to(BackendAccount::recorded(wal, to))
+            && queued.pass_to(wal, to).is_ok()
     }
 
     /// Adds the client headers that the destination `to` forwards to records that may move there.

@@ -15,7 +15,7 @@ use super::backlog::remove_worker_state;
 use crate::{
     batch::{QueueKey, component_of, dead_letters_of},
     cluster::BLOCK_HASH,
-    delivery::endpoint_history_owner,
+    delivery::{earlier_account_owner, endpoint_history_owner},
     ledger::ledger_counter_owner,
     services::Services,
 };
@@ -123,7 +123,8 @@ impl Services {
             let name = counter.name();
             let owner = [BLOCK_HASH, crate::batch::backend_account::ACCOUNT_COUNTER]
                 .into_iter()
-                .find_map(|prefix| name.strip_prefix(prefix));
+                .find_map(|prefix| name.strip_prefix(prefix))
+                .or_else(|| earlier_account_owner(name));
             if let Some(owner) = owner.or_else(|| endpoint_history_owner(name)) {
                 update(owner, &|leftovers| leftovers.counters.push(name.to_owned()));
             } else if let Some(owner) = ledger_counter_owner(name) {

@@ -385,6 +385,34 @@ async fn wrong_endpoint_is_reverted_without_loss_and_a_good_change_is_verified()
 }
 
 #[tokio::test]
+async fn backlog_of_another_account_stays_behind_at_a_revert() {
+    let (loki, backend) = Loki::start().await;
+    let port = free_port();
+    let fleet = FleetGateway::start(&pipeline(port, "default", &backend)).await;
+    let edge = Gateway::start(&fleet.edge_config("first")).await;
+    eventually(async || fleet.has_edge("unverified").await).await;
+
+    let trial = pipeline(port, "renamed", &free_address().to_string());
+    let trial = trial.replace("batch_wait", "tenant_id = \"other\"\nbatch_wait");
+    fleet.set_canary(&trial).await;
+    edge.load(&fleet.edge_config("second")).await.unwrap();
+    let mut number = 0;
+    let mut push_next = async || {
+        number += 1;
+        push_line(port, number).await
+    };
+    eventually(async || push_next().await && fleet.has_edge("failed").await).await;
+
+    // The restored exporter sends nothing until the move has been decided.
+    let before = loki.lines();
+    eventually(async || push_next().await && loki.lines() > before).await;
+    let mut queues = edge.app.services().wal().queues();
+    queues.retain(|queue| queue.name.contains("loki.write.renamed"));
+    assert!(queues.iter().any(|queue| queue.items > 0), "{queues:?}");
+    assert!(queues.iter().all(|queue| queue.items == queue.accepted));
+}
+
+#[tokio::test]
 async fn data_that_a_wrong_endpoint_rejected_is_delivered_after_the_revert() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let wrong = listener.local_addr().unwrap().to_string();

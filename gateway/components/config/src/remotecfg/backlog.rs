@@ -102,7 +102,7 @@ impl BacklogMove {
         while !services.queues().destinations().contains(&target) && Instant::now() < deadline {
             sleep(START_POLL).await;
         }
-        if !admin.may_follow(from, to) {
+        if !admin.admit_automatic_move(from, to) {
             tracing::warn!(
                 %from, %to, %signal,
                 "the backlog of a reverted configuration is for another URL and another tenant or \

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     batch::component_of,
-    services::{AddressDigest, AddressScope, BackendAddress, RecordRules, Services},
+    delivery::QueuedAccounts,
+    services::{
+        AddressDigest, AddressScope, BackendAccount, BackendAddress, RecordRules, Services,
+    },
 };
 
 /// A destination as the leaving node describes it.
@@ -22,6 +25,7 @@ pub(super) struct SourceDestination {
     required_backend: Option<u64>,
     address: Option<AddressDigest>,
     requires_same_address: bool,
+    accounts: Vec<u64>,
 }
 
 /// A destination of the leaving node.
@@ -64,6 +68,7 @@ impl LeavingDestination {
             required_backend: (may_restart && address.is_none()).then_some(NO_ADDRESS),
             address: address.as_ref().map(|address| address.digest(host)),
             requires_same_address: may_restart,
+            accounts: QueuedAccounts::load(wal, name).to_bits(),
         };
         Self {
             sender,
@@ -82,6 +87,7 @@ impl LeavingDestination {
             required_backend: source.required_backend,
             address: source.address.clone(),
             requires_same_address: source.requires_same_address,
+            accounts: source.accounts.clone(),
             ..HandoffChunk::default()
         }
     }
@@ -95,6 +101,7 @@ impl SourceDestination {
             required_backend: chunk.required_backend,
             address: chunk.address.clone(),
             requires_same_address: chunk.requires_same_address,
+            accounts: chunk.accounts.clone(),
         }
     }
 
@@ -162,6 +169,10 @@ impl SourceDestination {
         };
         if !has_same_address && !is_same_endpoint {
             return Err(self.unknown());
+        }
+        let account = BackendAccount::recorded(services.wal(), &name);
+        if QueuedAccounts::from_bits(&self.accounts).is_unrelated_to(account) {
+            return Err(InboxError::UnrelatedAccount(self.name.clone()));
         }
         Ok(LocalDestination {
             name,

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
     cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
-    delivery::DeadLetters,
+    delivery::{DeadLetters, QueuedAccounts},
     services::{AddressDifference, Services},
 };
 
@@ -45,6 +45,9 @@ pub enum InboxError {
     /// This node would deliver the data in another way.
     #[error("{0} has {1} on the receiving node")]
     Differs(String, AddressDifference),
+    /// The data was queued for another account.
+    #[error("{0} has another URL and another tenant or user on the receiving node")]
+    UnrelatedAccount(String),
     /// The data would evict other data.
     #[error("{0} has reached its size limit on the receiving node")]
     Full(String),
@@ -91,6 +94,16 @@ enum InboxRoute<'a> {
     Backlog(String),
     /// An inherited queue, by name.
     Inherited(String, &'a mut DestinationLookup),
+}
+
+impl InboxRoute<'_> {
+    fn destination(&self) -> Option<&LocalDestination> {
+        match self {
+            Self::DeadLetters(_, local) => Some(local),
+            Self::Inherited(_, lookup) => Some(&lookup.local),
+            Self::Backlog(_) => None,
+        }
+    }
 }
 
 impl HandoffInbox {
@@ -195,6 +208,9 @@ impl HandoffInbox {
         };
 
         let route = self.route(state, chunk)?;
+        if let Some(local) = route.destination() {
+            QueuedAccounts::from_bits(&chunk.accounts).pass_to(wal, &local.name)?;
+        }
         let inherited = inherit_records(&route, chunk, records);
         let queue = self.open_queue(route, records, &inherited).await?;
         let was_empty = queue.pending_records() == 0;
@@ -319,12 +335,7 @@ fn inherit_records(
     records: &[HandoffRecord],
 ) -> Vec<wal::Record> {
     let mut records: Vec<_> = records.iter().map(HandoffRecord::to_record).collect();
-    let local = match route {
-        InboxRoute::DeadLetters(_, local) => local,
-        InboxRoute::Inherited(_, lookup) => &lookup.local,
-        InboxRoute::Backlog(_) => return records,
-    };
-    let Some(own) = &local.rules else {
+    let Some(own) = route.destination().and_then(|local| local.rules.as_ref()) else {
         return records;
     };
 

@@ -40,6 +40,10 @@ pub(super) struct HandoffChunk {
     /// Whether the chunk has no records, and requests an [`OfferResponse`].
     #[prost(bool, tag = "8")]
     pub(super) is_offer: bool,
+    /// The accounts for which the data was queued. The receiver refuses the chunk if its destination
+    /// is unrelated to one of them.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub(super) accounts: Vec<u64>,
     /// Replaces `queue`. A 0.3.0 node names the queues of local tenants only here.
     #[prost(string, optional, tag = "15")]
     pub(super) local_queue: Option<String>,

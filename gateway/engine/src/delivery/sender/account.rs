@@ -1,19 +1,10 @@
-//! Keeps queued data from following an edit to a backend with another URL and another tenant or user.
-//!
-//! Such queues are renamed, together with their dead letters. They then have no consumer until an
-//! operator moves them, or the destination has their account again.
-
-use std::collections::BTreeSet;
+//! Applies the rules of [`crate::delivery::accounts`] to the queues that a sender would deliver.
 
 use super::QueueSender;
 use crate::{
-    batch::{
-        QueueKey, QueueLocation, capped_letters_name, component_of, dead_letters_name,
-        dead_letters_of, has_capped_letters, parse_dead_letters_name, set_aside_from,
-        set_aside_name,
-    },
+    batch::set_aside_from,
     boxed,
-    services::{BackendAccount, limit_dead_letters},
+    delivery::accounts::{QueuedAccounts, record_account},
 };
 
 impl QueueSender {
@@ -28,95 +19,47 @@ impl QueueSender {
                 self.set_aside_unrelated(&owner).await?;
             }
             self.set_aside_unrelated(&name).await?;
-            self.account.record(wal, &name)?;
+            record_account(wal, &name, self.account)?;
             self.name.register_shared_name(services, self.account);
             Ok::<(), wal::Error>(())
         };
         self.claimed.get_or_try_init(claim).await.copied()
     }
 
-    /// Renames the queues of `owner` if their data must not reach this destination's backend.
+    /// Renames the queues of `owner` whose data must not reach this destination's backend.
     ///
     /// # Errors
     /// If the WAL cannot be written.
     #[boxed]
     pub async fn set_aside_unrelated(&self, owner: &str) -> Result<(), wal::Error> {
         let wal = self.ctx.services().wal().clone();
-        let previous = BackendAccount::recorded(&wal, owner);
-        if !previous.is_unrelated_to(self.account) {
+        // The queues hold copies from a shared log's topic, which only the last account selects.
+        let queued = if self.ctx.services().shared_log().reads_outboxes() {
+            QueuedAccounts::current(&wal, owner)
+        } else {
+            QueuedAccounts::load(&wal, owner)
+        };
+        let account = self.account;
+        if !queued.is_unrelated_to(account) {
             return Ok(());
         }
         let owner = owner.to_owned();
-        let renamed = wal::spawn_blocking(move || set_aside(&wal, &owner, previous)).await;
-        renamed.unwrap_or(Err(wal::Error::Closed))
+        let renamed = wal::spawn_blocking(move || queued.set_aside(&wal, &owner, account, None));
+        renamed.await.unwrap_or(Err(wal::Error::Closed))
     }
 
     /// Whether it delivers the queues of `owner`, because it has replaced that endpoint or has
     /// returned to the account of queues that were set aside.
     pub(super) fn inherits(&self, owner: &str) -> bool {
         let wal = self.ctx.services().wal();
-        match set_aside_from(owner) {
-            Some(origin) => {
-                (*origin == *self.name() || self.name.inherits(wal, origin))
-                    && BackendAccount::recorded(wal, owner) == self.account
-            }
-            None => self.name.inherits(wal, owner),
+        let Some(origin) = set_aside_from(owner) else {
+            return self.name.inherits(wal, owner);
+        };
+        if *origin != *self.name() && !self.name.inherits(wal, origin) {
+            return false;
         }
+        let queued = QueuedAccounts::load(wal, owner);
+        let mut accounts = [self.account, self.name.unrecorded_account()].into_iter();
+        accounts.any(|account| queued.contains(account) && !queued.is_unrelated_to(account))
     }
-}
-
-/// The destination whose data or dead letters a queue holds.
-fn owner_of(queue: &str) -> Option<&str> {
-    dead_letters_of(queue).or_else(|| Some(QueueKey::parse(queue)?.0))
-}
-
-/// The name that a queue has under another owner.
-fn name_under(queue: &str, owner: &str) -> Option<String> {
-    Some(match parse_dead_letters_name(queue) {
-        Some((tenant, _)) if has_capped_letters(queue) => capped_letters_name(owner, tenant),
-        Some((tenant, _)) => dead_letters_name(owner, tenant),
-        None => {
-            let (_, key) = QueueKey::parse(queue)?;
-            key.queue_name(owner, QueueLocation::from_queue_name(queue))
-        }
-    })
-}
-
-/// Renames empty queues too, because the previous instance may still write to them. Blocks.
-fn set_aside(wal: &wal::Wal, owner: &str, account: BackendAccount) -> Result<(), wal::Error> {
-    let component = component_of(owner);
-    let mut queues = wal.queue_names(|queue| owner_of(queue).map(component_of) == Some(component));
-    let owners: BTreeSet<&str> = queues.iter().filter_map(|queue| owner_of(queue)).collect();
-    if !owners.contains(owner) {
-        return Ok(());
-    }
-    let mut number = 1;
-    while owners.contains(set_aside_name(owner, number).as_str()) {
-        number += 1;
-    }
-    let name = set_aside_name(owner, number);
-
-    queues.retain(|queue| owner_of(queue) == Some(owner));
-    let renamed = queues.into_iter().filter_map(|queue| {
-        let new = name_under(&queue, &name)?;
-        Some((queue, new))
-    });
-    let renamed: Vec<_> = renamed.collect();
-    account.record(wal, &name)?;
-    wal.rename_queues(renamed.clone())?;
-
-    let mut has_data = false;
-    for queue in renamed.iter().filter_map(|(_, new)| wal.find_queue(new)) {
-        limit_dead_letters(&queue);
-        has_data |= queue.pending_records() > 0;
-    }
-    if has_data {
-        tracing::warn!(
-            component,
-            queue = name,
-            "the URL and the tenant or user have both changed, so the queued data is not sent; \
-             restore them, or use `corten queue move` or `corten queue drop`"
-        );
-    }
-    Ok(())
 }

@@ -73,8 +73,8 @@ impl QueueSender {
         }
         let component = self.name();
         // The same text can refer to variables and components that have changed.
-        if !admin.may_follow(previous, &component)
-            || self.is_configured(component_of(previous)).await?
+        if self.is_configured(component_of(previous)).await?
+            || !admin.admit_automatic_move(previous, &component)
         {
             return Some(false);
         }

@@ -418,7 +418,7 @@ impl Component {
                     if let Some((_, sender)) = self.pool.load_full().senders.first() {
                         sender.set_aside_unrelated(owner).await?;
                     }
-                    self.empty(&stats.name, &key, removal).await?;
+                    self.empty(&stats.name, owner, &key, removal).await?;
                 }
             }
             sleep(REROUTE_CHECK_INTERVAL).await;
@@ -429,6 +429,7 @@ impl Component {
     async fn empty(
         &self,
         name: &str,
+        owner: &str,
         key: &QueueKey,
         removal: &Removal,
     ) -> Result<(), ComponentError> {
@@ -438,6 +439,7 @@ impl Component {
         };
         let failed = |error: wal::Error| error.to_string();
         let mut reader = queue.reader().map_err(failed)?;
+        let accounts = engine::delivery::QueuedAccounts::load(&wal, owner);
 
         while queue.pending_records() > 0 {
             let Ok(first) = timeout(READ_WAIT, reader.next()).await else {
@@ -451,6 +453,10 @@ impl Component {
             }
             let outcomes =
                 join_all(entries.iter().map(|entry| self.reroute_record(key, entry))).await;
+            // After each group, because rerouted records get a new time of acceptance.
+            for (_, sender) in &self.pool.load().senders {
+                accounts.pass_to(&wal, &sender.name())?;
+            }
             for (entry, outcome) in entries.iter().zip(outcomes) {
                 queue.ack(entry.position, outcome?);
             }
