@@ -15,7 +15,8 @@ use crate::{
 pub const APPLIED_RULES: &str = ":rules";
 
 /// The record metadata that identifies the endpoint whose rules are listed. Any other endpoint, and
-/// every endpoint if it is empty or missing, applies all its rules that the record has not passed.
+/// every endpoint if it is empty, applies all its rules that the record has not passed. A record of
+/// 0.3.0 lacks it, and belongs to the endpoint in whose queue it is.
 pub const RULES_ENDPOINT: &str = ":rules-endpoint";
 
 /// The ledger reason of queued samples that a later rule dropped.
@@ -31,11 +32,7 @@ fn applied_rules(record: &wal::Record) -> Option<Vec<String>> {
 
 /// Makes a record that moves to another endpoint pass that endpoint's rules.
 pub(in crate::delivery) fn clear_rules_endpoint(record: &mut wal::Record) {
-    let has_endpoint = |stored: record::StoredRecord| {
-        let mut values = stored.metadata.values(RULES_ENDPOINT);
-        values.any(|value| !value.is_empty())
-    };
-    if record::decode(record).is_ok_and(has_endpoint) {
+    if applied_rules(record).is_some() {
         let header = (RULES_ENDPOINT.to_owned(), String::new());
         record::set_headers(record, &RequestMetadata::new([header]));
     }

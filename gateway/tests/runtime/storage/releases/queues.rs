@@ -84,6 +84,33 @@ async fn edited_endpoints_keep_their_queues_and_relabel_once() {
     node.expect_exactly(&recording.expected().undelivered).await;
 }
 
+/// Starts on the recorded endpoints with a new URL, and with one more edit.
+async fn start_edited(old: &str, new: &str) -> (Recording, UpgradedNode) {
+    let recording = Recording::extract(RELEASE_0_3_0, "endpoints.zip");
+    let text = recording.configuration(&["endpoints.alloy"]);
+    assert!(text.contains(old));
+    let file = recording.directory().join("edited.alloy");
+    fs::write(&file, text.replace(old, new)).unwrap();
+    let node = UpgradedNode::start(&recording, &[file.to_str().unwrap()], &[]).await;
+    (recording, node)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_rule_does_not_delete_the_backlog() {
+    let (recording, node) = start_edited(".*east.*", ".*east/.*").await;
+    node.expect_exactly(&recording.expected().undelivered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_does_not_follow_a_new_url_and_tenant() {
+    let with_tenant = "?east\"\nheaders = {\"X-Scope-OrgID\" = \"other\"}";
+    let (recording, node) = start_edited("?east\"", with_tenant).await;
+    test_support::eventually(async || node.log().contains("east~previous-1")).await;
+    let mut west = recording.expected().undelivered;
+    west.retain(|item| item.contains("west"));
+    node.expect_exactly(&west).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn edited_endpoints_keep_their_topics_on_an_empty_disk() {
     let recording = Recording::extract(RELEASE_0_3_0, "kafka_endpoints.zip");

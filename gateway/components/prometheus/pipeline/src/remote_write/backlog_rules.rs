@@ -79,7 +79,10 @@ impl BacklogRules {
     }
 
     fn is_endpoint_of(&self, record: &RequestMetadata) -> bool {
-        let hashes = record.values(RULES_ENDPOINT).next().unwrap_or_default();
+        // 0.3.0 did not record the endpoint, and rules that are meant for other labels delete data.
+        let Some(hashes) = record.values(RULES_ENDPOINT).next() else {
+            return true;
+        };
         let mut pairs = hashes.split(',').zip(&self.endpoint);
         pairs.any(|(hash, own)| hash == own)
     }
@@ -189,6 +192,10 @@ mod tests {
                 let record = rules(old, ("key", "url")).applied();
                 let dropped = dropped_series(&rules(new, endpoint), &record);
                 assert_eq!(dropped, expected, "{old} to {new} at {endpoint:?}");
+
+                let of_0_3_0 = record.only(&[APPLIED_RULES.to_owned()]);
+                let dropped = dropped_series(&rules(new, endpoint), &of_0_3_0);
+                assert_eq!(dropped, expected, "{old} of 0.3.0 to {new}");
             }
         }
     }
