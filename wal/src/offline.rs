@@ -184,6 +184,11 @@ pub fn exists(path: &Path) -> bool {
     recovery::store_path(path).is_dir() || path.join(segment::DIRECTORY).is_dir()
 }
 
+/// Whether this process may write to the existing WAL in `path`.
+pub fn is_writable(path: &Path) -> bool {
+    !matches!(DirectoryLock::acquire(path), Err(LockError::Failed(_)))
+}
+
 /// Locks the WAL after checking that it exists, is not in use and has a supported format.
 fn lock_directory(path: &Path) -> Result<DirectoryLock, OfflineError> {
     let store = recovery::store_path(path);

@@ -431,8 +431,18 @@ async fn open_preferred_wal(
         match open_wal(options, &path, memory).await? {
             Ok(wal) => return Ok((wal, Some(path))),
             Err(error @ wal::OpenError::NewerFormat { .. }) => return Err(error.into()),
-            // A WAL at the default path would win at every later start, and strand this backlog.
-            Err(error @ wal::OpenError::Failed { .. }) if has_wal => return Err(error.into()),
+            // A WAL at the default path would win at every later start, also after a brief I/O error.
+            Err(error @ wal::OpenError::Failed { .. })
+                if has_wal && wal::offline::is_writable(&path) =>
+            {
+                return Err(error.into());
+            }
+            Err(error @ wal::OpenError::Failed { .. }) if has_wal => tracing::warn!(
+                path = %options.storage.display(),
+                unused = %path.display(),
+                "cannot use the file_storage directory, so the WAL is at the default path; make the \
+                 directory writable and move its queued data with `corten wal adopt`: {error}"
+            ),
             Err(error) => tracing::warn!(
                 path = %options.storage.display(),
                 "cannot use the file_storage directory, so the WAL is at the default path: {error}"

@@ -315,6 +315,60 @@ async fn wal_adopt_delivers_pending_data_of_dead_node() {
     }
 }
 
+#[tokio::test]
+async fn existing_wal_in_file_storage_is_bypassed_only_if_it_is_unwritable() {
+    const CONFIG: &str = "--config=yaml:
+receivers: {nop: }
+exporters: {debug: }
+extensions: {file_storage: {directory: volume}}
+service:
+  extensions: [file_storage]
+  pipelines: {logs: {receivers: [nop], exporters: [debug]}}
+";
+    // Even root cannot open a directory for writing.
+    for (file, starts) in [("lock", true), ("mark", false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let stored = directory.path().join("volume/corten");
+        let log = wal::Wal::open(wal::Options::new(&stored)).unwrap();
+        let append = wal::Append {
+            queues: (&log.queue(QUEUE, wal::QueueLimits::default()).unwrap()).into(),
+            record: wal::Record {
+                payload: "data".into(),
+                attributes: bytes::Bytes::new(),
+                items: 1,
+                accepted_at: std::time::SystemTime::now(),
+            },
+        };
+        log.commit(vec![append]).await.unwrap();
+        log.close();
+        let (file, saved) = (stored.join(file), directory.path().join("saved"));
+        fs::rename(&file, &saved).unwrap();
+        fs::create_dir(&file).unwrap();
+
+        let output = directory.path().join("log");
+        let mut process = tokio::process::Command::from(corten())
+            .args(["--server.http.listen-addr=127.0.0.1:0", CONFIG])
+            .current_dir(&directory)
+            .env("CORTEN_STORAGE_PATH", "default")
+            .stderr(File::create(&output).unwrap())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let read = || fs::read_to_string(&output).unwrap();
+        eventually(async || read().contains("is ready") || process.try_wait().unwrap().is_some())
+            .await;
+        let output = read();
+        assert!(output.contains("volume/corten"), "{output}");
+        assert_eq!(output.contains("is ready"), starts, "{output}");
+        assert_eq!(output.contains("corten wal adopt"), starts, "{output}");
+        assert_eq!(directory.path().join("default").exists(), starts);
+
+        fs::remove_dir(&file).unwrap();
+        fs::rename(&saved, &file).unwrap();
+        assert_eq!(pending_items(&stored), 1);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_drains_backlog_within_timeout() {
     let directory = tempfile::tempdir().unwrap();
