@@ -5,7 +5,6 @@
 //!                            `-- commit: one fsynced group -----------------------'
 //! ```
 
-mod backlog;
 mod component_lifetime;
 mod dedup;
 mod intake;
@@ -14,7 +13,7 @@ mod router;
 mod routing_counters;
 mod split_context;
 
-pub use backlog::InputBacklog;
+pub(crate) use component_lifetime::{PROGRESS_PREFIX, remove_journal};
 pub use dedup::REQUEST_ID_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{RouterRegistration, ShardFormat, ShardRouter};

@@ -1,7 +1,7 @@
 //! The runtime that components are built on.
 //!
 //! ```text
-//! batch, discovery, relabel, states, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery <- ingest
+//! batch, discovery, relabel, states, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery <- ingest <- stateful
 //! ```
 
 pub mod batch;
@@ -16,6 +16,7 @@ pub mod net;
 mod panic;
 pub mod relabel;
 pub mod services;
+pub mod stateful;
 mod states;
 mod storage;
 pub mod task;

@@ -11,7 +11,6 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::backlog::remove_worker_state;
 use crate::{
     batch::{QueueKey, component_of, dead_letters_of},
     cluster::BLOCK_HASH,
@@ -19,6 +18,9 @@ use crate::{
     ledger::ledger_counter_owner,
     services::Services,
 };
+
+/// Precedes a queue's name in the name of its progress counter.
+pub(crate) const PROGRESS_PREFIX: &str = "counted:";
 
 /// What the WAL has of one removed component or endpoint.
 #[derive(Default)]
@@ -189,4 +191,26 @@ impl Services {
         }
         true
     }
+}
+
+/// Removes the journal and the counters of a queue that was removed after its component.
+async fn remove_worker_state(wal: &wal::Wal, queue: &str) {
+    let Some((component, key)) = QueueKey::parse(queue) else {
+        return;
+    };
+    wal.remove_counter(&format!("{PROGRESS_PREFIX}{queue}"), None);
+
+    let name = key.journal_name(component);
+    if let Some(journal) = wal.find_queue(&name).and_then(|queue| queue.reader().ok()) {
+        remove_journal(wal, journal).await;
+        wal.remove_counter(&name, None);
+    }
+}
+
+/// Holding the only reader ensures that the component is not using the journal. After a failure,
+/// the component's next sweep retries.
+pub(crate) async fn remove_journal(wal: &wal::Wal, journal: wal::Reader) {
+    let wal = wal.clone();
+    let remove = move || wal.remove_queue(journal.queue().name());
+    let _ = wal::spawn_blocking(remove).await;
 }

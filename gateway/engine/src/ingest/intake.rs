@@ -145,7 +145,7 @@ impl Intake {
         }
     }
 
-    /// Creates the intake of a component with an [`InputBacklog`](super::InputBacklog), whose queues already
+    /// Creates the intake of a component with an `InputBacklog`, whose queues already
     /// count its input. Deduplication is off, because data that leaves the backlog or returns from
     /// another node can have the same bytes as the original request.
     pub fn behind_backlog(ctx: &ComponentContext) -> Self {

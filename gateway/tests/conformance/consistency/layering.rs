@@ -77,6 +77,12 @@ const LAYERS: &[(&str, &[&str])] = &[
             "tenancy",
         ],
     ),
+    (
+        "stateful",
+        &[
+            "batch", "cluster", "delivery", "graph", "ingest", "ledger", "services",
+        ],
+    ),
     ("alloy", &["graph", "registry"]),
     ("registry", &["alloy", "batch", "graph"]),
     ("test_mode", &["batch", "graph", "registry"]),

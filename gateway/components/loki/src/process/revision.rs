@@ -14,7 +14,7 @@ use std::{
 use engine::{
     batch::{Consumer, PinnedConsumers},
     graph::{ComponentContext, ComponentPort, Fanout, PortHold, Processor, ProcessorComponent},
-    ingest::InputBacklog,
+    stateful::InputBacklog,
 };
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};

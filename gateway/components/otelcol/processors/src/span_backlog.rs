@@ -8,7 +8,7 @@ use engine::{
     batch::{Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpPayload, QueueKey},
     delivery::batch_of,
     graph::{ComponentContext, ComponentError},
-    ingest::InputBacklog,
+    stateful::InputBacklog,
 };
 use parking_lot::{Mutex, MutexGuard};
 

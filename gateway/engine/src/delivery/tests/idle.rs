@@ -1,7 +1,7 @@
 //! Tests of the removal of idle tenants' queues.
 
 use super::*;
-use crate::{batch::QueueKey, ingest::InputBacklog};
+use crate::{batch::QueueKey, stateful::InputBacklog};
 
 #[test]
 fn idle_tenant_queue_is_removed_and_its_counts_remain() {

@@ -34,7 +34,8 @@ use engine::{
     },
     delivery::body_of,
     graph::{self, ComponentContext, ComponentError, InputSignals, MetricConsumers},
-    ingest::{InputBacklog, Intake},
+    ingest::Intake,
+    stateful::InputBacklog,
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit};

@@ -10,7 +10,8 @@ use engine::{
     },
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     graph::ComponentContext,
-    ingest::{InputBacklog, Intake},
+    ingest::Intake,
+    stateful::InputBacklog,
 };
 use protos::prometheus::{Written, series};
 use support::clock;

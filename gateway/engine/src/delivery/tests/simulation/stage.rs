@@ -11,7 +11,8 @@ use crate::{
     batch::{QueueKey, Refusal},
     delivery::body_of,
     graph::ComponentContext,
-    ingest::{InputBacklog, Intake},
+    ingest::Intake,
+    stateful::InputBacklog,
 };
 
 #[derive(Clone, Copy, Debug)]

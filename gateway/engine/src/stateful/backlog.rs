@@ -28,6 +28,7 @@ use crate::{
         record_of_frame,
     },
     graph::{ComponentContext, ComponentError},
+    ingest::{PROGRESS_PREFIX, remove_journal},
     ledger::DEAD_LETTERED,
     services::QueueCharge,
     task::{SecondsCounter, WorkerClocks},
@@ -43,9 +44,6 @@ const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// How long the WAL's capacity is cached. Measuring it visits the data of all tenants.
 const CAPACITY_CACHE_TIME: Duration = Duration::from_secs(10);
-
-/// Precedes a queue's name in the name of its progress counter.
-const PROGRESS_PREFIX: &str = "counted:";
 
 /// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
 /// the source has committed it.
@@ -486,26 +484,4 @@ impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.stage(batch))
     }
-}
-
-/// Removes the journal and the counters of a queue that was removed after its component.
-pub(super) async fn remove_worker_state(wal: &wal::Wal, queue: &str) {
-    let Some((component, key)) = QueueKey::parse(queue) else {
-        return;
-    };
-    wal.remove_counter(&format!("{PROGRESS_PREFIX}{queue}"), None);
-
-    let name = key.journal_name(component);
-    if let Some(journal) = wal.find_queue(&name).and_then(|queue| queue.reader().ok()) {
-        remove_journal(wal, journal).await;
-        wal.remove_counter(&name, None);
-    }
-}
-
-/// Holding the only reader ensures that the component is not using the journal. After a failure,
-/// the component's next sweep retries.
-async fn remove_journal(wal: &wal::Wal, journal: wal::Reader) {
-    let wal = wal.clone();
-    let remove = move || wal.remove_queue(journal.queue().name());
-    let _ = wal::spawn_blocking(remove).await;
 }

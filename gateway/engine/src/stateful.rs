@@ -1,0 +1,5 @@
+//! The runtime of components that queue their input, and decide about it later.
+
+mod backlog;
+
+pub use backlog::InputBacklog;
