@@ -19,7 +19,6 @@ pub mod labels;
 pub mod line_budget;
 pub mod log_selector;
 pub mod loki_push;
-pub mod outbox;
 pub mod positions;
 pub mod push_ingest;
 pub mod rate_limited_log;

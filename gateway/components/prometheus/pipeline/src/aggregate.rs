@@ -47,8 +47,9 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
     cluster::StateTransfer,
     graph::{self, ComponentContext, ComponentError, Fanout},
+    stateful::CALL_INTERVAL,
 };
-use support::{clock, outbox::CALL_INTERVAL};
+use support::clock;
 use tokio_util::sync::CancellationToken;
 
 pub use self::arguments::Arguments;

@@ -14,12 +14,10 @@ use engine::{
     delivery::body_of,
     graph::ComponentError,
     ledger::AGGREGATED,
+    stateful::{Outbox, Shard},
 };
 use protos::StateCharge;
-use support::{
-    clock,
-    outbox::{Outbox, Shard},
-};
+use support::clock;
 use tokio::{
     sync::Notify,
     task::yield_now,

@@ -18,11 +18,12 @@ use engine::{
     },
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, RoutingCounters},
+    stateful::CALL_INTERVAL,
 };
 use otelcol_shared::sharding::{ShardingKey, ShardingKeys};
 use prost::Message;
 use protos::{Signal, SplitGranularity, SplitPart};
-use support::{outbox::CALL_INTERVAL, sharding::ShardFormat};
+use support::sharding::ShardFormat;
 
 use crate::span_backlog::SpanBacklog;
 

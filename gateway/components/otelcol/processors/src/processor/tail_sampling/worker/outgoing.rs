@@ -11,13 +11,11 @@ use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, OtlpPayload, QueueKey, RequestMetadata, Tenant},
     cluster::OwnershipSnapshot,
+    stateful::{Outbox, Shard},
 };
 use futures::future::join_all;
 use protos::Signal;
-use support::{
-    clock,
-    outbox::{Outbox, Shard},
-};
+use support::clock;
 use tokio::{
     sync::watch,
     task::JoinError,

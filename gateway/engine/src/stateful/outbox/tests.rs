@@ -1,15 +1,15 @@
 //! Tests of the schedule of calls, and of the shards that an outbox returns undelivered.
 
-use engine::{
-    batch::{MemoryBudget, Tenant},
-    services::Services,
-    telemetry::LogHandle,
-};
 use tokio::time::advance;
 
 use super::{
     member_queue::{CALL_BYTES, CALL_REQUESTS_MAX, RETRY_INTERVAL},
     *,
+};
+use crate::{
+    batch::{MemoryBudget, Tenant},
+    services::Services,
+    telemetry::LogHandle,
 };
 
 fn shard(sequence: u8, bytes: usize) -> Shard {

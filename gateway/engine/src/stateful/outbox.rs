@@ -8,11 +8,6 @@ mod member_queue;
 use std::{collections::HashMap, time::Duration};
 
 use bytes::Bytes;
-use engine::{
-    batch::{QueueKey, RequestMetadata, Signal},
-    cluster::{PeerError, PeerRequest},
-    graph::ComponentContext,
-};
 use futures::future::join_all;
 use protos::StateCharge;
 use tokio::{
@@ -21,6 +16,11 @@ use tokio::{
 };
 
 use self::member_queue::MemberQueue;
+use crate::{
+    batch::{QueueKey, RequestMetadata, Signal},
+    cluster::{PeerError, PeerRequest},
+    graph::ComponentContext,
+};
 
 /// The time between two calls to a member, and so the longest wait of a shard while it keeps up.
 pub const CALL_INTERVAL: Duration = Duration::from_secs(1);

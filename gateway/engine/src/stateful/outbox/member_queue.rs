@@ -3,10 +3,10 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use engine::batch::RequestMetadata;
 use tokio::time::Instant;
 
 use super::{CALL_INTERVAL, Shard};
+use crate::batch::RequestMetadata;
 
 /// The size at which a call is full.
 pub(super) const CALL_BYTES: usize = 1 << 20;
