@@ -2,6 +2,8 @@
 
 mod backlog;
 mod outbox;
+mod transfer;
 
 pub use backlog::InputBacklog;
 pub use outbox::{CALL_INTERVAL, Outbox, Shard};
+pub use transfer::{ExportRequest, SpanTransfer};

@@ -1,9 +1,11 @@
 //! The WAL queues of a stateful component, such as a tail sampler, which must see more data before
 //! it can decide about a batch. There is one queue and one worker for each signal and tenant.
 
+mod recent;
+
 use std::{
     collections::{HashMap, HashSet},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::recent::RecentRequests;
 use crate::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, QueueKey, QueueLocation, QueueRole, Refusal,
@@ -24,8 +27,8 @@ use crate::{
     },
     boxed,
     delivery::{
-        DeadLetter, DeadLetters, NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL, record_of,
-        record_of_frame,
+        DeadLetter, DeadLetters, NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL, batch_of,
+        record_of, record_of_frame,
     },
     graph::{ComponentContext, ComponentError},
     ingest::{PROGRESS_PREFIX, remove_journal},
@@ -45,8 +48,8 @@ const UNACKED_WAL_DIVISOR: u64 = 8;
 /// How long the WAL's capacity is cached. Measuring it visits the data of all tenants.
 const CAPACITY_CACHE_TIME: Duration = Duration::from_secs(10);
 
-/// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
-/// the source has committed it.
+/// A stateful component's pending input. As a [`Consumer`] it accepts OTLP without decompressing it,
+/// so that the WAL stores one copy for all components and destinations.
 pub struct InputBacklog {
     ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
@@ -59,6 +62,8 @@ pub struct InputBacklog {
     exporting: Mutex<HashSet<QueueKey>>,
     /// The WAL's capacity, and when it was measured.
     capacity: Mutex<Option<(u64, Instant)>>,
+    recent: Mutex<RecentRequests>,
+    now: fn() -> SystemTime,
 }
 
 struct RunningWorker {
@@ -105,7 +110,15 @@ impl InputBacklog {
             unstarted: Mutex::default(),
             exporting: Mutex::default(),
             capacity: Mutex::default(),
+            recent: Mutex::default(),
+            now: SystemTime::now,
         }
+    }
+
+    /// Stamps records with this clock, such as the simulated one of `corten test`.
+    #[must_use]
+    pub fn with_clock(self, now: fn() -> SystemTime) -> Self {
+        Self { now, ..self }
     }
 
     /// Starts a worker for each existing and future queue. Returns after `stop` is cancelled and
@@ -344,14 +357,6 @@ impl InputBacklog {
         Ok(queue)
     }
 
-    async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let plain = batch.payload.otlp()?.bytes();
-        let plain = plain.map_err(|error| Refusal::malformed(error.to_string()))?;
-        let signal = batch.signal();
-        let items = batch.items();
-        self.stage_as(signal, &batch.context, plain, items).await
-    }
-
     /// Stages a body in the component's own format.
     ///
     /// # Errors
@@ -368,40 +373,47 @@ impl InputBacklog {
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), context)?;
         let record = record_of(context, body, items);
-        self.stage_record(signal, &context.tenant, record).await
+        self.stage_record(signal, context, record).await
     }
 
-    /// Stages a batch without decompressing it, for a component that reads it once. If a
-    /// destination also receives it unchanged, the WAL stores it only once.
+    /// Returns the context and the uncompressed body of a record.
     ///
     /// # Errors
-    /// If there are too many tenants, or the queue cannot be opened.
-    pub async fn stage_unchanged(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
-        let context = &batch.context;
-        let frame = batch.payload.otlp()?.frame();
-        let record = record_of_frame(context, frame, batch.items());
-        self.stage_record(batch.signal(), &context.tenant, record)
-            .await
+    /// If a newer version wrote the record.
+    pub fn read(
+        &self,
+        key: &QueueKey,
+        record: &wal::Record,
+    ) -> Result<(BatchContext, Bytes), ComponentError> {
+        let batch = batch_of(key, record)?;
+        let stored = batch.payload.otlp()?;
+        let cached = self.recent.lock().remove(stored);
+        let body = cached.as_ref().unwrap_or(stored).bytes()?;
+        Ok((batch.context, body))
     }
 
     async fn stage_record(
         &self,
         signal: Signal,
-        tenant: &Tenant,
-        record: wal::Record,
+        context: &BatchContext,
+        mut record: wal::Record,
     ) -> Result<StagedWrites, Refusal> {
-        let key = QueueKey {
-            signal,
-            tenant: tenant.clone(),
-        };
-        self.ctx
-            .services()
-            .ledger()
-            .labels()
-            .record(tenant, record.items);
+        let tenant = context.tenant.clone();
+        let labels = self.ctx.services().ledger().labels();
+        labels.record(&tenant, record.items);
+        let queue = self.open(&QueueKey { signal, tenant }).await?;
+        record.accepted_at = (self.now)();
+        Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
+    }
+
+    /// Opens a queue, which starts its worker.
+    ///
+    /// # Errors
+    /// If there are too many tenants, or the WAL is unavailable.
+    pub async fn open(&self, key: &QueueKey) -> Result<wal::Queue, Refusal> {
         let is_crowded = {
             let queues = self.queues.lock();
-            queues.len() >= QUEUES_MAX && !queues.contains_key(&key)
+            queues.len() >= QUEUES_MAX && !queues.contains_key(key)
         };
         if is_crowded {
             let message = format!(
@@ -412,15 +424,13 @@ impl InputBacklog {
         }
 
         // Held until the queue has its own charge, because many can be created at the same time.
-        let is_new = !self.queues.lock().contains_key(&key);
+        let is_new = !self.queues.lock().contains_key(key);
         let memory = self.ctx.services().queue_memory();
         let _charge = is_new
-            .then(|| memory.admit_queue(self.ctx.id(), tenant))
+            .then(|| memory.admit_queue(self.ctx.id(), &key.tenant))
             .transpose()?;
-        let queue = self.queue(&key).await;
-        let queue =
-            queue.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
-        Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
+        let queue = self.queue(key).await;
+        queue.map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))
     }
 
     /// Moves records that a worker has read, and cannot process, to the dead letters.
@@ -482,6 +492,12 @@ impl InputBacklog {
 
 impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.stage(batch))
+        Box::pin(async move {
+            let (context, otlp) = (&batch.context, batch.payload.otlp()?);
+            let record = record_of_frame(context, otlp.frame(), batch.items());
+            let staged = self.stage_record(batch.signal(), context, record).await?;
+            self.recent.lock().add(otlp);
+            Ok(staged)
+        })
     }
 }

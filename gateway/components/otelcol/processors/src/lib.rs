@@ -3,8 +3,6 @@
 pub mod connector;
 mod decoded_metric;
 pub mod processor;
-mod span_backlog;
-mod span_transfer;
 pub mod table;
 mod ticker;
 

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
 
-use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::WorkTicker};
+use crate::ticker::WorkTicker;
 use engine::{
     batch::{
         Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey,
@@ -38,6 +38,7 @@ use engine::{
     delivery::plain_length_of,
     graph::{ComponentContext, ComponentError, MetricConsumers},
     ingest::Intake,
+    stateful::{InputBacklog, SpanTransfer},
 };
 
 /// Maximum uncompressed bytes of spans to aggregate in one step.
@@ -58,7 +59,7 @@ pub(super) struct SpanAggregation<A: SpanAggregator> {
 /// State shared by the workers of all tenants.
 struct SharedState<A: SpanAggregator> {
     ctx: ComponentContext,
-    backlog: Arc<SpanBacklog>,
+    backlog: Arc<InputBacklog>,
     settings: Arc<A::Settings>,
     /// Zero means that metrics are flushed after every batch of spans.
     interval: Duration,
@@ -112,7 +113,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         interval: Duration,
         output: Arc<dyn Consumer>,
     ) -> Self {
-        let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
+        let backlog = Arc::new(InputBacklog::new(ctx.clone()));
         let transfer = A::PAIRS_SPANS.then(|| SpanTransfer::new(ctx, backlog.clone()));
         Self {
             shared: Arc::new(SharedState {
@@ -139,7 +140,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = |key, queue, stop| AggregationWorker::run(self.shared.clone(), key, queue, stop);
-        let queues = self.shared.backlog.queues.run(stop, work);
+        let queues = self.shared.backlog.run(stop, work);
         let transfer = self.shared.transfer.as_ref();
         let mut workers = pin!(SpanTransfer::run_alongside(transfer, queues));
         loop {
@@ -192,12 +193,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let flushed_sequence = shared.backlog.queues.open_progress(&queue)?;
-        let bytes_max = shared
-            .backlog
-            .queues
-            .unacked_bytes_max()
-            .min(UNACKED_BYTES_MAX);
+        let flushed_sequence = shared.backlog.open_progress(&queue)?;
+        let bytes_max = shared.backlog.unacked_bytes_max().min(UNACKED_BYTES_MAX);
 
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let counts = shared.state.counts().remove(&key.tenant);
@@ -207,7 +204,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let is_immediate = shared.interval.is_zero();
         let mut ticks = WorkTicker::new(shared.interval.max(Duration::from_millis(1)));
         // Until the first tick, because series can survive a reload.
-        shared.backlog.queues.set_exporting(&key, !is_immediate);
+        shared.backlog.set_exporting(&key, !is_immediate);
         let services = shared.ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(shared.transfer.as_deref());
         let mut worker = Self {
@@ -281,7 +278,6 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         self.is_silent = self.unacked.is_empty() && self.counts.as_ref().is_some_and(is_empty);
         self.shared
             .backlog
-            .queues
             .set_exporting(&self.key, !self.is_silent);
         if self.is_silent {
             Ok(())
@@ -453,7 +449,7 @@ impl<A: SpanAggregator> TenantAggregate<A> {
 
     fn process_entry(
         &mut self,
-        backlog: &SpanBacklog,
+        backlog: &InputBacklog,
         key: &QueueKey,
         entry: &wal::Entry,
     ) -> Result<(), ComponentError> {

@@ -59,6 +59,7 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, InputSignals},
     ingest::Intake,
+    stateful::{InputBacklog, SpanTransfer},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use parking_lot::Mutex;
@@ -77,7 +78,6 @@ use self::{
     traces::DecisionSettings,
     worker::{SamplingWorker, SharedState, TenantBudgets},
 };
-use super::super::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 
 /// Arguments of `otelcol.processor.tail_sampling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -290,7 +290,7 @@ impl graph::Component for Component {
                     .await
             }
         };
-        let workers = self.common.backlog.queues.run(stop, work);
+        let workers = self.common.backlog.run(stop, work);
         SpanTransfer::run_alongside(self.common.transfer.as_ref(), workers).await
     }
 }
@@ -303,7 +303,7 @@ impl Component {
         output: Arc<dyn Consumer>,
     ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
-        let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
+        let backlog = Arc::new(InputBacklog::new(ctx.clone()).with_clock(support::clock::now));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
         let is_clustered = clustering.is_none_or(|clustering| clustering.enabled)

@@ -6,10 +6,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use engine::batch::{Batch, ConsumeFuture, Consumer, RequestMetadata};
+use engine::{
+    batch::{Batch, ConsumeFuture, Consumer, RequestMetadata},
+    stateful::InputBacklog,
+};
 use support::clock;
-
-use crate::span_backlog::SpanBacklog;
 
 /// The metadata entry with the Unix second of the arrival. Clients cannot send a header of this name.
 const ARRIVAL_KEY: &str = ":sampling.arrival";
@@ -74,7 +75,7 @@ pub(super) fn unix_second(time: SystemTime) -> u32 {
 }
 
 /// Queues the spans that other nodes hand off. Each gets an arrival, which marks it as handed off.
-pub(super) struct HandoffInput(pub(super) Arc<SpanBacklog>);
+pub(super) struct HandoffInput(pub(super) Arc<InputBacklog>);
 
 impl Consumer for HandoffInput {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {

@@ -18,14 +18,12 @@ use engine::{
     },
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, RoutingCounters},
-    stateful::CALL_INTERVAL,
+    stateful::{CALL_INTERVAL, InputBacklog},
 };
 use otelcol_shared::sharding::{ShardingKey, ShardingKeys};
 use prost::Message;
 use protos::{Signal, SplitGranularity, SplitPart};
 use support::sharding::ShardFormat;
-
-use crate::span_backlog::SpanBacklog;
 
 /// How long a span may take to reach its owner: the wait in the outbox, and a second for the call
 /// and its fsync. Owners add this to the decision waits.
@@ -69,7 +67,7 @@ pub(super) fn split_by_owner(
 
 pub(super) struct SpanRouting {
     ctx: ComponentContext,
-    backlog: Arc<SpanBacklog>,
+    backlog: Arc<InputBacklog>,
     intake: Intake,
     /// After this long in the outbox, spans are decided on this node.
     pub(super) owner_timeout: Duration,
@@ -81,7 +79,7 @@ pub(super) struct SpanRouting {
 impl SpanRouting {
     pub(super) fn new(
         ctx: &ComponentContext,
-        backlog: Arc<SpanBacklog>,
+        backlog: Arc<InputBacklog>,
         decision_wait: Duration,
         is_default: bool,
     ) -> Self {

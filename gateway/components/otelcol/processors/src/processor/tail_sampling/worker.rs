@@ -22,6 +22,7 @@ use engine::{
     batch::{Consumer, QueueKey},
     graph::{ComponentContext, ComponentError},
     ingest::Intake,
+    stateful::{ExportRequest, InputBacklog, SpanTransfer},
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
 use hashbrown::HashSet;
@@ -56,11 +57,7 @@ use super::{
         SpanOutcome, TraceStatus, TraceTable,
     },
 };
-use crate::{
-    span_backlog::SpanBacklog,
-    span_transfer::{ExportRequest, SpanTransfer},
-    ticker::WorkTicker,
-};
+use crate::ticker::WorkTicker;
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
@@ -78,7 +75,7 @@ const SKIPPED_READ_BYTES: usize = 256 << 10;
 /// State shared by the workers of all tenants.
 pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
-    pub(super) backlog: Arc<SpanBacklog>,
+    pub(super) backlog: Arc<InputBacklog>,
     pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,

@@ -1,76 +1,22 @@
-//! Queues spans for a stateful component in their received compression, so that the WAL stores one
-//! small copy for all components and destinations.
+//! Lets a worker reuse the body that the receiver decompressed, unless it lags behind.
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-use engine::{
-    batch::{Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpPayload, QueueKey},
-    delivery::batch_of,
-    graph::{ComponentContext, ComponentError},
-    stateful::InputBacklog,
-};
-use parking_lot::{Mutex, MutexGuard};
+use crate::batch::{Codec, OtlpPayload};
 
 /// Limits of the cache. It only has to hold the requests that arrive during one fsync.
 const CACHED_REQUESTS_MAX: usize = 64;
 const CACHED_BYTES_MAX: u64 = 4 << 20;
 
-/// A backlog whose workers reuse the body that the receiver decompressed, unless they lag behind.
-pub(crate) struct SpanBacklog {
-    pub(crate) queues: InputBacklog,
-    recent: Mutex<RecentRequests>,
-}
-
-impl SpanBacklog {
-    pub(crate) fn new(ctx: ComponentContext) -> Self {
-        Self {
-            queues: InputBacklog::new(ctx),
-            recent: Mutex::default(),
-        }
-    }
-
-    /// Returns the context and uncompressed body of a record.
-    pub(crate) fn read(
-        &self,
-        key: &QueueKey,
-        record: &wal::Record,
-    ) -> Result<(BatchContext, Bytes), ComponentError> {
-        let batch = batch_of(key, record)?;
-        let stored = batch.payload.otlp()?;
-        let cached = self.recent().remove(stored);
-        let body = cached.as_ref().unwrap_or(stored).bytes()?;
-        Ok((batch.context, body))
-    }
-
-    fn recent(&self) -> MutexGuard<'_, RecentRequests> {
-        self.recent.lock()
-    }
-}
-
-impl Consumer for SpanBacklog {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let mut staged = self.queues.stage_unchanged(&batch).await?;
-            for (_, record) in &mut staged.appends {
-                // Sampling rates must follow the simulated clock of `corten test`.
-                record.accepted_at = support::clock::now();
-            }
-            self.recent().add(batch.payload.otlp()?);
-            Ok(staged)
-        })
-    }
-}
-
 /// Compressed requests that were staged but not read yet, oldest first.
 #[derive(Default)]
-struct RecentRequests {
+pub(super) struct RecentRequests {
     requests: VecDeque<OtlpPayload>,
     bytes: u64,
 }
 
 impl RecentRequests {
-    fn add(&mut self, request: &OtlpPayload) {
+    pub(super) fn add(&mut self, request: &OtlpPayload) {
         if request.frame().codec == Codec::Identity || request_bytes(request) > CACHED_BYTES_MAX {
             return;
         }
@@ -84,7 +30,7 @@ impl RecentRequests {
     }
 
     /// Removes and returns the request with the same compressed bytes.
-    fn remove(&mut self, stored: &OtlpPayload) -> Option<OtlpPayload> {
+    pub(super) fn remove(&mut self, stored: &OtlpPayload) -> Option<OtlpPayload> {
         let index = self
             .requests
             .iter()
@@ -100,10 +46,11 @@ fn request_bytes(request: &OtlpPayload) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use engine::batch::OtlpFrame;
+    use bytes::Bytes;
     use protos::Signal;
 
     use super::*;
+    use crate::batch::OtlpFrame;
 
     fn sample_request(number: u8, plain_length: u64, plain: Option<Bytes>) -> OtlpPayload {
         let frame = OtlpFrame {

@@ -4,19 +4,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use engine::{
-    batch::{Batch, BatchContext, Consumer, Refusal, Signal},
-    cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
-    graph::ComponentContext,
-    ingest::Intake,
-};
 use futures::future::{BoxFuture, join, join_all};
-use otelcol_shared::sharding::ShardingKeys;
 use parking_lot::Mutex;
-use support::sharding::ShardFormat;
+use protos::Signal;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    batch::{Batch, BatchContext, Consumer, OtlpPayload, Refusal},
+    cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
+    graph::ComponentContext,
+    ingest::Intake,
 };
 
 /// How long exports are repeated after a change of the ring. Spans are routed without waiting
@@ -30,7 +30,7 @@ const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
 const WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The state transfer of a component with one worker per tenant.
-pub(crate) struct SpanTransfer {
+pub struct SpanTransfer {
     transfer: StateTransfer,
     cluster: ClusterNode,
     /// Stores the spans from other nodes.
@@ -41,14 +41,15 @@ pub(crate) struct SpanTransfer {
 }
 
 /// A worker drops this when it has sent its spans.
-pub(crate) struct ExportRequest {
-    pub(crate) export: StateExport,
+pub struct ExportRequest {
+    /// The ring, and the way to its members.
+    pub export: StateExport,
     _finished: oneshot::Sender<()>,
 }
 
 impl SpanTransfer {
     /// Returns `None` if this node is not in a cluster.
-    pub(crate) fn new(ctx: &ComponentContext, backlog: Arc<dyn Consumer>) -> Option<Arc<Self>> {
+    pub fn new(ctx: &ComponentContext, backlog: Arc<dyn Consumer>) -> Option<Arc<Self>> {
         let cluster = ctx.services().cluster();
         cluster.is_clustered().then(|| {
             Arc::new(Self {
@@ -63,7 +64,7 @@ impl SpanTransfer {
     }
 
     /// Returns the requests for a new worker. Without a transfer, the channel is closed.
-    pub(crate) fn subscribe(transfer: Option<&Self>) -> mpsc::Receiver<ExportRequest> {
+    pub fn subscribe(transfer: Option<&Self>) -> mpsc::Receiver<ExportRequest> {
         let (sender, receiver) = mpsc::channel(1);
         if let Some(transfer) = transfer {
             let mut workers = transfer.workers.lock();
@@ -77,7 +78,7 @@ impl SpanTransfer {
     }
 
     /// Runs a transfer until `workers` ends.
-    pub(crate) async fn run_alongside<T>(
+    pub async fn run_alongside<T>(
         transfer: Option<&Arc<Self>>,
         workers: impl Future<Output = T>,
     ) -> T {
@@ -93,12 +94,12 @@ impl SpanTransfer {
     }
 
     /// Whether the previous owners have sent the spans that they held when the ring changed.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         self.transfer.is_settled()
     }
 
     /// Whether any spans of a trace may still be on another node.
-    pub(crate) fn is_rebalancing(&self) -> bool {
+    pub fn is_rebalancing(&self) -> bool {
         !self.is_settled() || Instant::now() < *self.rebalancing_until.lock()
     }
 
@@ -138,9 +139,10 @@ impl KeyedState for SpanTransfer {
 
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
-            let payload = ShardingKeys::BY_TRACE
-                .decode(Signal::Traces, chunk.body)
+            let budget = protos::Budget::for_bodies(chunk.body.len() as u64);
+            let counts = protos::check(Signal::Traces, &chunk.body, &budget)
                 .map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
+            let payload = OtlpPayload::shard(Signal::Traces, counts.items, chunk.body).into();
             let context = BatchContext {
                 tenant: chunk.tenant,
                 metadata: chunk.metadata,
