@@ -10,6 +10,7 @@ pub mod columns;
 mod consumer;
 mod effects;
 mod fifo_cache;
+mod halves;
 pub mod index_cache;
 mod labels;
 pub(crate) mod log_times;

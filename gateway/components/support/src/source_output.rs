@@ -1,12 +1,12 @@
 //! The output of a source that can wait: it retries each batch until the batch is durable.
 
-use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
-        LokiPayload, MemoryReservation, Payload, QueueRole, Refusal, RefusalKind, RequestMetadata,
-        Tenant, TenantSource,
+        MemoryReservation, Payload, QueueRole, Refusal, RefusalKind, RequestMetadata, Tenant,
+        TenantSource,
     },
     graph::{ComponentContext, Fanout, ReadAttempt, ReadPass},
     ingest::{AcceptedBatch, Intake},
@@ -269,18 +269,7 @@ impl SourceOutput {
     }
 
     fn halve(&self, payload: &Payload) -> Option<Vec<Payload>> {
-        match payload {
-            Payload::Otlp(metrics) if metrics.signal() == Signal::Metrics => {
-                let halves = self
-                    .outputs
-                    .current()
-                    .metric_consumers()
-                    .unit()
-                    .halve(metrics)?;
-                Some(halves.into_iter().map(Payload::Otlp).collect())
-            }
-            other => split_in_half(other),
-        }
+        payload.halves(self.outputs.current().metric_consumers().unit())
     }
 
     /// Forwards lines if the pipeline has space for them now. Otherwise, nothing is stored.
@@ -420,62 +409,8 @@ impl SourceOutput {
     }
 }
 
-/// Splits a payload into two of about equal numbers of lines, in order. `None` if it has only one.
-pub fn split_in_half(payload: &Payload) -> Option<Vec<Payload>> {
-    let half = NonZeroU64::new(payload.items().div_ceil(2)).filter(|_| payload.items() > 1)?;
-    match payload {
-        Payload::Loki(loki) => {
-            let mut lines = loki.streams().iter().flat_map(|stream| {
-                let labels = Arc::new(stream.labels.clone());
-                stream
-                    .entries
-                    .iter()
-                    .map(move |entry| (labels.clone(), entry.clone()))
-            });
-            let first = LokiPayload::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
-            Some(vec![first.into(), LokiPayload::gather(lines).into()])
-        }
-        Payload::Otlp(otlp) => Some(otlp.halves()?.into_iter().map(Payload::Otlp).collect()),
-        Payload::OtlpProfiles(_) | Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
-    }
-}
-
 /// The labels of the first stream, to identify the lines in a log message.
 fn first_labels(payload: &Payload) -> String {
     let stream = payload.loki().ok().and_then(|loki| loki.streams().first());
     stream.map_or_else(String::new, |stream| stream.labels.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use engine::batch::{Labels, LokiEntry};
-
-    use super::*;
-
-    #[test]
-    fn halving_keeps_every_line_in_order() {
-        let lines = |payload: &Payload| -> Vec<i64> {
-            let streams = payload.loki().unwrap().streams().iter();
-            streams
-                .flat_map(|stream| &stream.entries)
-                .map(|entry| entry.timestamp_nanoseconds)
-                .collect()
-        };
-        let payload = |count: i64| {
-            let entry = |timestamp_nanoseconds| LokiEntry {
-                timestamp_nanoseconds,
-                ..LokiEntry::default()
-            };
-            let labels = Arc::new(Labels::default());
-            Payload::from(LokiPayload::gather(
-                (0..count).map(|time| (labels.clone(), entry(time))),
-            ))
-        };
-        let halves = split_in_half(&payload(5)).unwrap();
-        assert_eq!(
-            halves.iter().map(lines).collect::<Vec<_>>(),
-            [vec![0, 1, 2], vec![3, 4]]
-        );
-        assert!(split_in_half(&payload(1)).is_none());
-    }
 }

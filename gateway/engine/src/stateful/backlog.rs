@@ -465,6 +465,10 @@ impl InputBacklog {
         Ok(())
     }
 
+    pub(super) fn keys(&self) -> Vec<QueueKey> {
+        self.queues.lock().keys().cloned().collect()
+    }
+
     /// The open queues, each with the position after its last record.
     pub fn ends(&self) -> Vec<(wal::Queue, wal::Position)> {
         let queues: Vec<_> = self.queues.lock().values().cloned().collect();

@@ -5,7 +5,11 @@
 
 mod member_queue;
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -20,6 +24,7 @@ use crate::{
     batch::{QueueKey, RequestMetadata, Signal},
     cluster::{PeerError, PeerRequest},
     graph::ComponentContext,
+    services::Services,
 };
 
 /// The time between two calls to a member, and so the longest wait of a shard while it keeps up.
@@ -48,9 +53,14 @@ pub struct Shard {
 
 /// The shards of one tenant. Metrics reach each member in order.
 pub struct Outbox {
-    ctx: ComponentContext,
+    services: Services,
+    component: Arc<str>,
     key: QueueKey,
     members: HashMap<String, MemberQueue>,
+    /// The number of shards that are waiting or in flight, by the sequence of their record.
+    outstanding: BTreeMap<u64, usize>,
+    /// The items that their owners have stored, by the sequence of their record.
+    forwarded: HashMap<u64, u64>,
     /// Each returns its member, and the error of each request.
     calls: JoinSet<(String, Vec<Option<PeerError>>)>,
     /// When the next call is due, as of the last [`Outbox::send`].
@@ -63,21 +73,48 @@ pub struct Outbox {
 impl Outbox {
     /// Creates the outbox for the queue `key` of a component.
     pub fn new(ctx: &ComponentContext, key: &QueueKey) -> Self {
+        Self::create(ctx.services(), ctx.id(), key)
+    }
+
+    pub(super) fn create(services: &Services, component: &Arc<str>, key: &QueueKey) -> Self {
         Self {
-            ctx: ctx.clone(),
+            services: services.clone(),
+            component: component.clone(),
+            outstanding: BTreeMap::new(),
+            forwarded: HashMap::new(),
             key: key.clone(),
             members: HashMap::new(),
             calls: JoinSet::new(),
             wake_at: None,
             is_flushing: false,
             bytes: 0,
-            charge: ctx.state_charge(&key.tenant),
+            charge: services.state_budget().charge(component, &key.tenant),
         }
     }
 
     /// Whether no shard is waiting or in flight.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
+    }
+
+    /// Whether a shard of this record is waiting or in flight.
+    pub fn is_sending(&self, sequence: u64) -> bool {
+        self.outstanding.contains_key(&sequence)
+    }
+
+    /// The first record of which a shard is waiting or in flight.
+    pub fn first_sending(&self) -> Option<u64> {
+        self.outstanding.keys().next().copied()
+    }
+
+    /// The items of a record that their owners have stored so far.
+    pub fn forwarded(&self, sequence: u64) -> u64 {
+        self.forwarded.get(&sequence).copied().unwrap_or_default()
+    }
+
+    /// Returns [`Outbox::forwarded`] for the last time. Call it to acknowledge a record.
+    pub fn take_forwarded(&mut self, sequence: u64) -> u64 {
+        self.forwarded.remove(&sequence).unwrap_or_default()
     }
 
     /// Whether another record may be added. This also updates the memory that the outbox is charged.
@@ -91,6 +128,7 @@ impl Outbox {
     /// Queues a shard for a member.
     pub fn push(&mut self, member: &str, shard: Shard) {
         self.bytes += shard.body.len();
+        *self.outstanding.entry(shard.sequence).or_default() += 1;
         if let Some(queue) = self.members.get_mut(member) {
             return queue.push(shard);
         }
@@ -155,9 +193,8 @@ impl Outbox {
 
     /// Starts the calls that are due. Shards with equal metadata share a request.
     pub fn send(&mut self, metadata_of: impl Fn(&Shard) -> RequestMetadata) {
-        let is_urgent = self.is_flushing
-            || self.ctx.services().shutdown().is_draining()
-            || !self.has_capacity();
+        let is_urgent =
+            self.is_flushing || self.services.shutdown().is_draining() || !self.has_capacity();
         let now = Instant::now();
         self.members.retain(|_, queue| !queue.is_unused(now));
 
@@ -166,7 +203,7 @@ impl Outbox {
                 continue;
             }
             let request = |(metadata, body): (RequestMetadata, Bytes)| PeerRequest {
-                component: self.ctx.id().to_string(),
+                component: self.component.to_string(),
                 signal: self.key.signal,
                 tenant: self.key.tenant.clone(),
                 metadata,
@@ -178,7 +215,7 @@ impl Outbox {
             let requests = queue.start_call(now, &metadata_of).into_iter();
             let requests: Vec<_> = requests.map(request).collect();
 
-            let cluster = self.ctx.services().cluster().clone();
+            let cluster = self.services.cluster().clone();
             let member = member.clone();
             self.calls.spawn(async move {
                 let mut sends = Vec::new();
@@ -224,23 +261,32 @@ impl Outbox {
         };
         let delivered = queue.end_call(Instant::now(), |request| errors[request].is_none());
 
-        let outage_log = self.ctx.services().outage_log();
+        let outage_log = self.services.outage_log();
         if let Some(error) = errors.iter().flatten().next()
             && queue.failures().is_multiple_of(FAILURES_PER_WARNING)
-            && outage_log.admits_key("forward", self.ctx.id(), &self.key)
+            && outage_log.admits_key("forward", &self.component, &self.key)
         {
             let cause: &str = match error {
                 PeerError::Refused(refusal) => &refusal.message,
                 PeerError::Unreachable(reason) => reason,
             };
             let QueueKey { signal, tenant } = &self.key;
-            tracing::warn!(component = %self.ctx.id(), %tenant, member, "failed to forward {signal} to their owner; will retry: {cause}");
+            tracing::warn!(component = %self.component, %tenant, member, "failed to forward {signal} to their owner; will retry: {cause}");
+        }
+        for shard in &delivered {
+            *self.forwarded.entry(shard.sequence).or_default() += shard.items;
         }
         self.release(delivered)
     }
 
     fn release(&mut self, shards: Vec<Shard>) -> Vec<Shard> {
-        self.bytes -= shards.iter().map(|shard| shard.body.len()).sum::<usize>();
+        for shard in &shards {
+            self.bytes -= shard.body.len();
+            match self.outstanding.get_mut(&shard.sequence) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.outstanding.remove(&shard.sequence)),
+            }
+        }
         shards
     }
 }

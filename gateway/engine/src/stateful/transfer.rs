@@ -1,21 +1,27 @@
-//! Moves the spans that a component holds to the new owners of their traces.
+//! Moves the state of a component's workers to the new owners of its keys.
 //!
-//! They travel as OTLP, and join the component's input in the WAL of the new owner.
+//! Spans travel as OTLP, and join the component's input in the WAL of the new owner.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, join, join_all};
+use futures::{
+    StreamExt,
+    future::{BoxFuture, join, join_all},
+    stream,
+};
 use parking_lot::Mutex;
 use protos::Signal;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
+use super::{StatefulProcessor, StatefulRuntime, Step};
 use crate::{
-    batch::{Batch, BatchContext, Consumer, OtlpPayload, Refusal},
-    cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
-    graph::ComponentContext,
+    batch::{Batch, BatchContext, Consumer, OtlpPayload, QueueKey, Refusal},
+    cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer, TransferError},
+    graph::{ComponentContext, ComponentError},
     ingest::Intake,
 };
 
@@ -29,7 +35,105 @@ const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an export waits for a tenant's worker, whose output may be blocked.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The state transfer of a component with one worker per tenant.
+/// How often an export checks whether a worker has ingested its queue.
+const INGEST_POLL: Duration = Duration::from_millis(10);
+
+/// How many tenants are exported at once, so that their commits share fsyncs.
+const CONCURRENT_TENANTS: usize = 8;
+
+/// A processor whose state follows the owners of its keys.
+pub trait MovableProcessor: StatefulProcessor {
+    /// One tenant's progress in one export.
+    type Export: Send + 'static;
+
+    /// Whether an export waits for the worker to ingest the queued records.
+    const EXPORTS_QUEUED_INPUT: bool = false;
+
+    /// Selects the state that has a new owner.
+    fn begin_export(
+        &self,
+        state: &mut Self::State,
+        export: &StateExport,
+        step: &mut Step,
+    ) -> Self::Export;
+
+    /// Returns the next chunk, and the member that gets it.
+    fn next_chunk(
+        &self,
+        state: &mut Self::State,
+        progress: &mut Self::Export,
+    ) -> Option<(String, StateChunk)>;
+
+    /// Deletes or keeps the state of the last chunk.
+    fn end_chunk(
+        &self,
+        state: &mut Self::State,
+        progress: &mut Self::Export,
+        result: Result<(), TransferError>,
+        step: &mut Step,
+    );
+}
+
+impl<P: MovableProcessor> StatefulRuntime<P> {
+    /// Sends the [kept](StatefulRuntime::keeping) state that has a new owner, and logs failures.
+    pub async fn export(self: &Arc<Self>, export: &StateExport) {
+        let mut keys = HashSet::new();
+        keys.extend(self.backlog().keys());
+        keys.extend(self.states.keys());
+        let export_tenant = |key: QueueKey| async move {
+            if let Err(error) = self.export_tenant(&key, export).await {
+                tracing::warn!(component = %self.ctx.id(), tenant = %key.tenant, "failed to hand off state: {error}");
+            }
+        };
+        stream::iter(keys)
+            .for_each_concurrent(CONCURRENT_TENANTS, export_tenant)
+            .await;
+    }
+
+    /// The state is unlocked during each send, because the member may be exporting to this node.
+    async fn export_tenant(
+        self: &Arc<Self>,
+        key: &QueueKey,
+        export: &StateExport,
+    ) -> Result<(), ComponentError> {
+        let queue = self.backlog().open(key).await?;
+        let (end, deadline) = (queue.end(), Instant::now() + WORKER_TIMEOUT);
+        let is_behind = |step: &Step| !step.is_caught_up() && step.last_read < end;
+        let mut tenant = self.lock(key, &queue).await?;
+        while P::EXPORTS_QUEUED_INPUT && is_behind(&tenant.guard.step) && Instant::now() < deadline
+        {
+            drop(tenant);
+            sleep(INGEST_POLL).await;
+            tenant = self.lock(key, &queue).await?;
+        }
+
+        let owners = export.clone();
+        let begun = tenant.offload(usize::MAX, move |processor, state, step| {
+            processor.begin_export(state, &owners, step)
+        });
+        let (mut tenant, mut progress) = begun.await?;
+        while let Some((member, chunk)) =
+            tenant.call(|processor, state, _| processor.next_chunk(state, &mut progress))
+        {
+            drop(tenant);
+            let result = export.send(&member, chunk).await;
+            tenant = self.lock(key, &queue).await?;
+            tenant.call(|processor, state, step| {
+                processor.end_chunk(state, &mut progress, result, step);
+            });
+            tenant.guard.changed.notify_one();
+        }
+
+        tenant.commit(&CancellationToken::new()).await?;
+        if tenant.guard.step.refusal().is_some() {
+            // The worker retries.
+            tenant.guard.changed.notify_one();
+        }
+        Ok(())
+    }
+}
+
+/// The state transfer of a component that holds spans.
 pub struct SpanTransfer {
     transfer: StateTransfer,
     cluster: ClusterNode,

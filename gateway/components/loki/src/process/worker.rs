@@ -26,7 +26,7 @@ use engine::{
     ingest::Intake,
     services::Services,
 };
-use support::{rounds::RoundShare, source_output::split_in_half};
+use support::rounds::RoundShare;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -415,7 +415,7 @@ impl TenantWorker {
                 Err(refusal) => refusal,
             };
             if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = split_in_half(&part)
+                && let Some(halves) = part.halves(engine::batch::MetricUnit::Point)
             {
                 parts.extend(halves.into_iter().rev());
                 continue;

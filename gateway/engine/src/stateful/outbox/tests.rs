@@ -165,3 +165,18 @@ async fn full_outbox_returns_only_the_shards_of_the_member_with_the_most() {
     assert_eq!(sequences(outbox.take_overflow()), [2, 3]);
     assert!(outbox.has_capacity() && outbox.take_overflow().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn record_is_outstanding_until_its_last_shard_has_left() {
+    let mut outbox = outbox(Signal::Traces);
+    outbox.push("a", shard(1, 1));
+    outbox.send(no_metadata);
+    outbox.push("b", shard(1, 1));
+    outbox.push("b", shard(2, 1));
+
+    outbox.end_call("a", &[None]);
+    assert_eq!((outbox.first_sending(), outbox.forwarded(1)), (Some(1), 1));
+    assert_eq!(sequences(outbox.take_outdated(2)), [1, 2]);
+    assert!(!outbox.is_sending(1) && !outbox.is_sending(2));
+    assert_eq!([1, 1, 2].map(|it| outbox.take_forwarded(it)), [1, 0, 0]);
+}

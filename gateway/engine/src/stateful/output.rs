@@ -1,0 +1,242 @@
+//! The path from a stateful component to the next ones: submit, halve, retry and count drops.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use protos::StateCharge;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    batch::{
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
+        OtlpPayload, Payload, QueueKey, Refusal, RefusalKind, Signal,
+    },
+    boxed,
+    graph::{ComponentContext, MetricConsumers},
+    ingest::Intake,
+};
+
+/// What is committed together with the last part of an output.
+#[derive(Clone, Debug, Default)]
+pub struct Checkpoint {
+    /// Journal records and progress markers.
+    pub appends: Vec<(wal::Queue, wal::Record)>,
+    /// Counters, each with its new value.
+    pub counters: Vec<(wal::PersistentCounter, u64)>,
+    /// Updates to apply once the output is durable.
+    pub effects: CommitEffects,
+}
+
+/// Data for the next components. It tracks its progress, so that a retry repeats no part.
+pub struct Output {
+    context: BatchContext,
+    parts: VecDeque<Payload>,
+    checkpoint: Checkpoint,
+    /// The signal of the last part that was submitted.
+    pub(super) signal: Signal,
+    refused: Vec<(&'static str, u64)>,
+    has_waited: bool,
+    _charge: Option<StateCharge>,
+}
+
+impl Output {
+    /// Creates an output of the parts that are not empty. Without any, only the checkpoint is
+    /// committed.
+    pub fn new(context: BatchContext, parts: impl IntoIterator<Item = Payload>) -> Self {
+        Self {
+            context,
+            parts: parts.into_iter().filter(|part| part.items() > 0).collect(),
+            checkpoint: Checkpoint::default(),
+            signal: Signal::Metrics,
+            refused: Vec::new(),
+            has_waited: false,
+            _charge: None,
+        }
+    }
+
+    /// Adds the state that includes this output.
+    #[must_use]
+    pub fn with_checkpoint(self, checkpoint: Checkpoint) -> Self {
+        Self { checkpoint, ..self }
+    }
+
+    /// Keeps memory charged until the output is durable.
+    #[must_use]
+    pub fn with_charge(self, charge: StateCharge) -> Self {
+        let _charge = Some(charge);
+        Self { _charge, ..self }
+    }
+
+    /// The items that were refused permanently, by ledger reason.
+    pub fn refused(&self) -> &[(&'static str, u64)] {
+        &self.refused
+    }
+
+    /// The part of the checkpoint for the next commit, or `None` if all is committed.
+    fn next_checkpoint(&self) -> Option<Checkpoint> {
+        let Checkpoint {
+            appends,
+            counters,
+            effects,
+        } = &self.checkpoint;
+        match (self.parts.len(), &appends[..]) {
+            (0, []) if counters.is_empty() && effects.is_empty() => None,
+            // Together, the records may be what made the last part too large.
+            (0, [first, _, ..]) => Some(Checkpoint {
+                appends: vec![first.clone()],
+                ..Checkpoint::default()
+            }),
+            (0 | 1, _) => Some(self.checkpoint.clone()),
+            _ => Some(Checkpoint::default()),
+        }
+    }
+
+    /// Removes what the last commit has stored.
+    fn advance(&mut self) {
+        if self.parts.pop_front().is_none() && self.checkpoint.appends.len() > 1 {
+            self.checkpoint.appends.remove(0);
+        } else if self.parts.is_empty() {
+            self.checkpoint = Checkpoint::default();
+        }
+    }
+}
+
+/// Commits the outputs of a stateful component.
+pub struct OutputPath {
+    ctx: ComponentContext,
+    intake: Intake,
+    consumer: Arc<dyn Consumer>,
+}
+
+impl OutputPath {
+    /// Creates the path of a component whose queues count its input.
+    pub fn new(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            intake: Intake::behind_backlog(ctx),
+            consumer,
+        }
+    }
+
+    /// Creates the path of a connector, whose output the ledger counts as new items.
+    pub fn generating(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
+        Self {
+            intake: Intake::new(ctx).transferring(),
+            ..Self::new(ctx, consumer)
+        }
+    }
+
+    /// Retries [`OutputPath::try_send`] until it succeeds.
+    ///
+    /// # Errors
+    /// The last refusal, if `stop` is cancelled first.
+    pub async fn send(&self, output: &mut Output, stop: &CancellationToken) -> Result<(), Refusal> {
+        while let Err(refusal) = self.try_send(output, stop).await {
+            let backoff = sleep(retry_delay(&refusal));
+            stop.run_until_cancelled(backoff).await.ok_or(refusal)?;
+        }
+        Ok(())
+    }
+
+    /// Commits the parts in order, and the checkpoint with the last. A part that is too large is
+    /// halved, and one that is refused permanently is [dropped](Output::refused). `stop` ends a wait
+    /// for a full queue.
+    ///
+    /// # Errors
+    /// If the rest must be retried.
+    #[boxed]
+    pub async fn try_send(
+        &self,
+        output: &mut Output,
+        stop: &CancellationToken,
+    ) -> Result<(), Refusal> {
+        let intake = self.intake.clone().waiting_until(stop.clone());
+        while let Some(checkpoint) = output.next_checkpoint() {
+            let Err(refusal) = self.submit(&intake, output, checkpoint).await else {
+                output.advance();
+                continue;
+            };
+            // Input is acknowledged after its checkpoint, so that is never dropped.
+            let Some(part) = output.parts.pop_front_if(|_| !refusal.is_retryable()) else {
+                self.log_retry(output, &refusal);
+                return Err(refusal);
+            };
+
+            let is_too_large = refusal.kind == RefusalKind::TooLarge;
+            if is_too_large && let Some(halves) = self.halve(&part) {
+                for half in halves.into_iter().rev() {
+                    output.parts.push_front(half);
+                }
+            } else {
+                let (tenant, signal, items) = (&output.context.tenant, output.signal, part.items());
+                tracing::error!(component = %self.ctx.id(), %tenant, items, "dropping {signal} after a permanent error: {refusal}");
+                output.refused.push((refusal.reason, items));
+            }
+        }
+        Ok(())
+    }
+
+    async fn submit(
+        &self,
+        intake: &Intake,
+        output: &mut Output,
+        checkpoint: Checkpoint,
+    ) -> Result<(), Refusal> {
+        let no_items = || OtlpPayload::plain(protos::Signal::Metrics, 0, Bytes::new()).into();
+        let batch = Batch {
+            context: output.context.clone(),
+            payload: output.parts.front().cloned().unwrap_or_else(no_items),
+        };
+        if batch.items() > 0 {
+            output.signal = batch.signal();
+        }
+        let consumer = CommitEffectsConsumer {
+            consumer: SharedConsumer(self.consumer.clone()),
+            appends: checkpoint.appends,
+            effects: checkpoint.effects,
+        };
+
+        // WAL counters can only be incremented, but they wrap around.
+        let mut increments = checkpoint.counters;
+        for (counter, value) in &mut increments {
+            *value = value.wrapping_sub(counter.get());
+        }
+        let submitted = intake.submit_counting(&consumer, batch, increments);
+        submitted.await.map(drop)
+    }
+
+    fn halve(&self, part: &Payload) -> Option<Vec<Payload>> {
+        part.halves(MetricConsumers::of_component(&self.ctx).unit())
+    }
+
+    fn log_retry(&self, output: &mut Output, refusal: &Refusal) {
+        let (component, signal) = (self.ctx.id(), output.signal);
+        let tenant = output.context.tenant.clone();
+        let key = QueueKey { signal, tenant };
+        let outage_log = self.ctx.services().outage_log();
+        if !std::mem::replace(&mut output.has_waited, true)
+            && outage_log.admits_key("retry", component, &key)
+        {
+            tracing::warn!(%component, tenant = %key.tenant, "failed to forward {signal}; will retry: {refusal}");
+        }
+    }
+}
+
+struct SharedConsumer(Arc<dyn Consumer>);
+
+impl Consumer for SharedConsumer {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        self.0.consume(batch)
+    }
+}
+
+/// The time until a refused output is submitted again.
+pub(super) fn retry_delay(refusal: &Refusal) -> Duration {
+    match refusal.kind {
+        RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } => {
+            retry_after
+        }
+        _ => Refusal::RETRY_AFTER,
+    }
+}
