@@ -1,26 +1,49 @@
 //! The timer of a tenant's worker, which runs only while the worker has work.
 
-use std::time::Duration;
+use std::{pin::Pin, time::Duration};
 
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Sleep, sleep};
+
+/// A tick that is later than this delays the following ones.
+const LATENESS_MAX: Duration = Duration::from_millis(5);
 
 /// An interval that can pause, and then resumes on its old schedule.
 pub(crate) struct WorkTicker {
-    ticks: Interval,
-    last_tick: Instant,
+    period: Duration,
+    next: Pin<Box<Sleep>>,
     is_paused: bool,
 }
 
 impl WorkTicker {
     /// The first tick is one period from now.
     pub(crate) fn new(period: Duration) -> Self {
-        let now = Instant::now();
-        let mut ticks = interval_at(now + period, period);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            ticks,
-            last_tick: now,
+            period,
+            next: Box::pin(sleep(period)),
             is_paused: false,
+        }
+    }
+
+    /// The time of the next tick.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.next.deadline()
+    }
+
+    /// Schedules the next tick if one is due.
+    pub(crate) fn advance(&mut self) {
+        let (due, now) = (self.deadline(), Instant::now());
+        if let Some(lateness) = now.checked_duration_since(due) {
+            let start = if lateness > LATENESS_MAX { now } else { due };
+            self.next.as_mut().reset(start + self.period);
+        }
+    }
+
+    /// Skips the ticks of a pause.
+    pub(crate) fn resume(&mut self) {
+        let now = Instant::now();
+        if let Some(lateness) = now.checked_duration_since(self.deadline()) {
+            let phase = Duration::from_nanos((lateness.as_nanos() % self.period.as_nanos()) as u64);
+            self.next.as_mut().reset(now + (self.period - phase));
         }
     }
 
@@ -31,12 +54,10 @@ impl WorkTicker {
             return std::future::pending().await;
         }
         if was_paused {
-            let period = self.ticks.period();
-            let phase = self.last_tick.elapsed().as_nanos() % period.as_nanos();
-            self.ticks
-                .reset_after(period - Duration::from_nanos(phase as u64));
+            self.resume();
         }
-        self.last_tick = self.ticks.tick().await;
+        self.next.as_mut().await;
+        self.advance();
     }
 }
 

@@ -24,23 +24,24 @@
 //! }
 //! ```
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
-        RefusalKind, StagedWrites,
+        StagedWrites,
     },
-    delivery::body_of,
     graph::{self, ComponentContext, ComponentError, InputSignals, MetricConsumers},
-    ingest::Intake,
-    stateful::InputBacklog,
+    stateful::{
+        FlushCause, Flushed, InputBacklog, Output, OutputPath, QueuedRecord, StatefulProcessor,
+        StatefulRuntime, Step,
+    },
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit};
 use support::ArgumentError;
-use tokio::time::sleep;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::edited::request;
@@ -51,9 +52,6 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// The memory of a series, without its attributes and value.
 const SERIES_BYTES: u64 = 128;
-
-/// Delay before retrying refused metrics.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// The ledger reason for superseded data points.
 const SUPERSEDED: &str = "not_latest";
@@ -141,16 +139,8 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     passthrough: PassthroughMetricTypes,
-    backlog: InputBacklog,
-    shared: Arc<SharedState>,
-}
-
-/// State shared by the workers of all tenants.
-struct SharedState {
-    ctx: ComponentContext,
-    interval: Duration,
-    intake: Intake,
     output: Arc<dyn Consumer>,
+    runtime: Arc<StatefulRuntime<PointSelector>>,
 }
 
 impl graph::Component for Component {
@@ -175,22 +165,22 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key, queue, stop| IntervalWorker::run(self.shared.clone(), key, queue, stop);
-        self.backlog.run(stop, work).await
+        self.runtime.run(stop).await
     }
 }
 
 impl Component {
     fn new(arguments: &Arguments, ctx: ComponentContext, output: Arc<dyn Consumer>) -> Self {
+        let selector = PointSelector {
+            ctx: ctx.clone(),
+            interval: arguments.interval,
+        };
+        let backlog = Arc::new(InputBacklog::new(ctx.clone()));
+        let path = OutputPath::new(&ctx, output.clone());
         Self {
             passthrough: arguments.passthrough,
-            backlog: InputBacklog::new(ctx.clone()),
-            shared: Arc::new(SharedState {
-                interval: arguments.interval,
-                intake: Intake::behind_backlog(&ctx),
-                output,
-                ctx: ctx.clone(),
-            }),
+            runtime: Arc::new(StatefulRuntime::new(&ctx, selector, backlog, path)),
+            output,
             ctx,
         }
     }
@@ -208,7 +198,8 @@ impl Component {
             let items = count_items(signal, &waiting);
             let context = &batch.context;
             staged = self
-                .backlog
+                .runtime
+                .backlog()
                 .stage_as(signal.into(), context, waiting, items)
                 .await?;
         }
@@ -217,7 +208,7 @@ impl Component {
                 let items = count_items(signal, &passing);
                 batch.payload = Payload::Otlp(OtlpPayload::plain(signal, items, passing));
             }
-            staged.add_part(self.shared.output.consume(batch).await?);
+            staged.add_part(self.output.consume(batch).await?);
         }
         Ok(staged)
     }
@@ -229,157 +220,133 @@ impl Consumer for Component {
     }
 }
 
-/// Collects the latest data points of one tenant.
-struct IntervalWorker {
-    shared: Arc<SharedState>,
-    queue: wal::Queue,
+/// Keeps the latest data point of each series until the next interval.
+struct PointSelector {
+    ctx: ComponentContext,
+    interval: Duration,
+}
+
+/// The pending data points of one tenant.
+struct HeldPoints {
     latest: LatestPoints,
     /// The estimated memory of `latest`.
     bytes: u64,
     charge: StateCharge,
-    /// The records read so far, each with its number of superseded data points.
-    records: Vec<(wal::Position, u64)>,
+    is_full: bool,
+    records: Vec<HeldRecord>,
     /// The first record's context, reduced to the metadata that all records share.
     context: BatchContext,
+    ticks: WorkTicker,
 }
 
-impl IntervalWorker {
-    async fn run(
-        shared: Arc<SharedState>,
-        key: QueueKey,
-        queue: wal::Queue,
-        stop: CancellationToken,
-    ) -> Result<(), ComponentError> {
-        let mut reader = queue.reader().map_err(|error| error.to_string())?;
-        let mut ticks = WorkTicker::new(shared.interval);
-        let services = shared.ctx.services().clone();
-        let mut worker = Self {
-            charge: shared.ctx.state_charge(&key.tenant),
-            shared,
-            queue,
+struct HeldRecord {
+    position: wal::Position,
+    points: u64,
+    superseded: u64,
+}
+
+impl StatefulProcessor for PointSelector {
+    type State = HeldPoints;
+
+    async fn restore(&self, key: &QueueKey, _: &wal::Queue) -> Result<HeldPoints, ComponentError> {
+        Ok(HeldPoints {
             latest: LatestPoints::default(),
             bytes: 0,
+            charge: self.ctx.state_charge(&key.tenant),
+            is_full: false,
             records: Vec::new(),
             context: BatchContext::default(),
-        };
-
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                () = ticks.tick(!worker.records.is_empty()) => worker.forward(&stop).await,
-                entry = reader.next() => {
-                    let entry = entry.map_err(|error| error.to_string())?;
-                    worker.process_entry(&key, &entry)?;
-                    if worker.is_full() {
-                        let component = worker.shared.ctx.id();
-                        let tenant = &key.tenant;
-                        tracing::warn!(%component, %tenant, "forwarding metrics early because they have reached their memory limit; raise --memory.limit or --memory.budget");
-                        worker.forward(&stop).await;
-                    }
-                }
-                () = services.shutdown().flush_due(), if !worker.records.is_empty() => {
-                    worker.forward(&stop).await;
-                }
-            }
-        }
-
-        while !worker.is_full()
-            && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
-        {
-            worker.process_entry(&key, &entry)?;
-        }
-        // Data that the output refuses now stays in the WAL.
-        worker.forward(&stop).await;
-        Ok(())
+            ticks: WorkTicker::new(self.interval),
+        })
     }
 
-    fn is_full(&mut self) -> bool {
-        let ctx = &self.shared.ctx;
-        let plan = ctx.services().memory().plan();
-        // An early flush would separate points that a downstream component combines.
-        let is_combined = || MetricConsumers::of_component(ctx).find_combiner().is_some();
-        self.bytes > plan.request_max
-            || self.bytes > plan.interval_points && !is_combined()
-            || !self.charge.resize(self.bytes as usize)
+    fn accepts_input(&self, held: &mut HeldPoints, step: &mut Step) -> bool {
+        !held.is_full && step.refusal().is_none()
     }
 
-    fn process_entry(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), ComponentError> {
-        let (context, body) = body_of(key, &entry.record)?;
-        self.context.owned_since = self.context.owned_since.max(context.owned_since);
-        if self.records.is_empty() {
-            self.context = context;
-        } else if self.context.metadata != context.metadata {
-            self.context.metadata = self.context.metadata.in_common(&context.metadata);
+    fn ingest(
+        &self,
+        held: &mut HeldPoints,
+        record: QueuedRecord,
+        step: &mut Step,
+    ) -> Result<(), ComponentError> {
+        let context = record.context;
+        held.context.owned_since = held.context.owned_since.max(context.owned_since);
+        if held.records.is_empty() {
+            held.context = context;
+            held.ticks.resume();
+        } else if held.context.metadata != context.metadata {
+            held.context.metadata = held.context.metadata.in_common(&context.metadata);
         }
-        let number = self.records.len();
-        self.records.push((entry.position, 0));
-        let records = &mut self.records;
-        let items = entry.record.items;
+
+        let (number, points) = (held.records.len(), record.entry.record.items);
+        held.records.push(HeldRecord {
+            position: record.entry.position,
+            points,
+            superseded: 0,
+        });
         let mut superseded = 0;
-        self.latest.take(number, &body, |record| {
-            records[record].1 += 1;
+        held.latest.take(number, &record.body, |earlier| {
+            held.records[earlier].superseded += 1;
             superseded += 1;
         });
         // A new series stores its attributes both as its key and in its point.
-        let series_bytes = SERIES_BYTES + 2 * body.len() as u64 / items.max(1);
-        self.bytes += items.saturating_sub(superseded) * series_bytes;
+        let series_bytes = SERIES_BYTES + 2 * record.body.len() as u64 / points.max(1);
+        held.bytes += points.saturating_sub(superseded) * series_bytes;
+
+        held.is_full = self.is_over_limit(held);
+        if held.is_full {
+            tracing::warn!(component = %self.ctx.id(), tenant = %step.key().tenant, "forwarding metrics early because they have reached their memory limit; raise --memory.limit or --memory.budget");
+        }
         Ok(())
     }
 
-    /// Forwards the pending data points, retrying until they are accepted or `stop` is cancelled.
-    async fn forward(&mut self, stop: &CancellationToken) {
-        let body = Bytes::from(self.latest.encode());
-        let mut refused = None;
-        let unit = MetricConsumers::of_component(&self.shared.ctx).unit();
-        let mut parts = unit.split(&body, REQUEST_BYTES_MAX);
-        parts.reverse();
-
-        while let Some(part) = parts.pop() {
-            let batch = Batch {
-                context: self.context.clone(),
-                payload: Payload::Otlp(part.clone()),
-            };
-            let shared = &self.shared;
-            while let Err(refusal) = shared.intake.submit(&*shared.output, batch.clone()).await {
-                let component = shared.ctx.id();
-                if refusal.kind == RefusalKind::TooLarge
-                    && let Some(halves) = unit.halve(&part)
-                {
-                    parts.extend(halves.into_iter().rev());
-                    break;
-                }
-                if !refusal.is_retryable() {
-                    tracing::error!(%component, "dropping metrics after a permanent error: {refusal}");
-                    refused = Some(refusal.reason);
-                    break;
-                }
-                if shared
-                    .ctx
-                    .services()
-                    .outage_log()
-                    .admits("retry", self.queue.name())
-                {
-                    tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
-                }
-                if stop.run_until_cancelled(sleep(RETRY)).await.is_none() {
-                    return;
-                }
-            }
+    fn next_deadline(&self, held: &HeldPoints) -> Option<Instant> {
+        if held.is_full {
+            return Some(Instant::now());
         }
+        (!held.records.is_empty()).then(|| held.ticks.deadline())
+    }
 
-        self.latest = LatestPoints::default();
-        self.bytes = 0;
-        self.charge.set(0);
-        for (position, superseded) in self.records.drain(..) {
-            let dropped = [(SUPERSEDED, superseded)];
-            let outcome = match refused {
-                Some(reason) => wal::Outcome::Dropped { reason },
-                None if superseded == 0 => wal::Outcome::Delivered,
-                None => wal::Outcome::Mixed { dropped: &dropped },
-            };
-            self.queue.ack(position, outcome);
+    fn flush(
+        &self,
+        held: &mut HeldPoints,
+        _: FlushCause,
+        step: &mut Step,
+    ) -> Result<Flushed, ComponentError> {
+        held.ticks.advance();
+        self.emit(held, step);
+        Ok(Flushed::All)
+    }
+}
+
+impl PointSelector {
+    fn is_over_limit(&self, held: &mut HeldPoints) -> bool {
+        let plan = self.ctx.services().memory().plan();
+        // An early flush would separate points that a downstream component combines.
+        let consumers = || MetricConsumers::of_component(&self.ctx);
+        held.bytes > plan.request_max
+            || held.bytes > plan.interval_points && consumers().find_combiner().is_none()
+            || !held.charge.resize(held.bytes as usize)
+    }
+
+    fn emit(&self, held: &mut HeldPoints, step: &mut Step) {
+        let context = mem::take(&mut held.context);
+        let body = Bytes::from(mem::take(&mut held.latest).encode());
+        let unit = MetricConsumers::of_component(&self.ctx).unit();
+        let parts = unit.split(&body, REQUEST_BYTES_MAX).into_iter();
+        let charge = mem::replace(&mut held.charge, self.ctx.state_charge(&step.key().tenant));
+        step.emit(Output::new(context, parts.map(Payload::Otlp)).with_charge(charge));
+
+        for record in held.records.drain(..) {
+            let forwarded = record.points.saturating_sub(record.superseded);
+            step.ack(
+                record.position,
+                forwarded,
+                &[(SUPERSEDED, record.superseded)],
+            );
         }
+        (held.bytes, held.is_full) = (0, false);
     }
 }
 

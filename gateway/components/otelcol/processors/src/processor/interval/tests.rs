@@ -3,12 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use engine::{
-    batch::{MemoryBudget, MetricUnit},
+    batch::{MemoryBudget, MetricUnit, RefusalKind},
     graph::ComponentError,
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
 };
 use support::testing::decode;
+use tokio::time::sleep;
 
 use super::{
     super::points::{CUMULATIVE, DELTA, RecordingOutput, gauge, metrics, point, shown, sum},
