@@ -17,7 +17,6 @@ use crate::{
         QueueKey, Refusal, RequestMetadata, StagedWrites, Tenant,
     },
     delivery::{HaLabels, QueueSender},
-    ingest::Intake,
     ledger::ItemOutcome,
     services::Services,
 };
@@ -66,19 +65,15 @@ fn body(batch: &Batch) -> Bytes {
 }
 
 impl FanOut {
-    /// Submits a batch. Calls for one tenant must not overlap.
-    pub(super) async fn submit(&self, intake: &Intake, batch: Batch) -> Result<(), Refusal> {
-        let ids = self.protocol.decode(&body(&batch));
-        let tenant = batch.context.tenant.clone();
-        let before = self.missed_items(&tenant);
-        intake.submit(self, batch).await?;
+    /// Adds a committed batch to the history. `before` are the missed items before its commit.
+    fn record(&self, ids: &[u32], tenant: &Tenant, before: &[u64]) {
         let mut history = self.history.lock();
         let now = Instant::now();
         history.committed.extend(ids.iter().map(|id| (*id, now)));
-        for (index, after) in self.missed_items(&tenant).into_iter().enumerate() {
+        for (index, after) in self.missed_items(tenant).into_iter().enumerate() {
             if after > before[index] {
                 assert_eq!(after - before[index], ids.len() as u64);
-                history.missed.entry(index).or_default().extend(&ids);
+                history.missed.entry(index).or_default().extend(ids);
             }
         }
 
@@ -92,7 +87,6 @@ impl FanOut {
                 sender.enqueue((first.tenant, client), record.to_vec());
             }
         }
-        Ok(())
     }
 
     /// Stages a batch as the protocol's exporter does.
@@ -155,13 +149,23 @@ impl FanOut {
     }
 }
 
-impl Consumer for FanOut {
+/// Stages a batch for all destinations. The commits of one tenant must not overlap.
+pub(super) struct RecordingFanOut(pub(super) Arc<FanOut>);
+
+impl Consumer for RecordingFanOut {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
+            let fan_out = self.0.clone();
             let mut staged = StagedWrites::nothing();
-            for sender in &self.senders {
-                staged.merge(self.stage(sender, &batch).await?);
+            for sender in &fan_out.senders {
+                staged.merge(fan_out.stage(sender, &batch).await?);
             }
+
+            let ids = fan_out.protocol.decode(&body(&batch));
+            let tenant = batch.context.tenant;
+            let before = fan_out.missed_items(&tenant);
+            let record = move || fan_out.record(&ids, &tenant, &before);
+            staged.effects.then(record);
             Ok(staged)
         })
     }

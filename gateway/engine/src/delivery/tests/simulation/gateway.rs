@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 use super::{
     backend::{BackendProtocol, ModelBackend, SimulatedItem},
     clock,
-    fan_out::{FanOut, MISS_REASONS, SharedHistory, batch},
+    fan_out::{FanOut, MISS_REASONS, RecordingFanOut, SharedHistory, batch},
     plain_sender::PlainSender,
     stage::{Holding, Stage},
 };
 use crate::{
-    batch::{MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
+    batch::{Consumer, MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
     delivery::{DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender},
     graph::{ComponentContext, StateList},
     ingest::Intake,
@@ -62,8 +62,8 @@ pub(super) struct SimulatedGateway {
 /// The components of one configuration.
 struct Running {
     intake: Intake,
-    stage: Option<Arc<Stage>>,
-    fan_out: Arc<FanOut>,
+    /// The stage, or else the destinations.
+    input: Arc<dyn Consumer>,
     /// The tasks of the stage and those of the senders, in the order in which they are stopped.
     tasks: [Tasks; 2],
 }
@@ -218,12 +218,16 @@ impl SimulatedGateway {
             services: self.services.clone(),
             history: self.history.clone(),
         });
-        let stage = self.pipeline.stage.map(|holding| {
-            let stage = Arc::new(Stage::new(ctx("processor.p"), holding, fan_out.clone()));
-            let run = stage.clone().run(tasks[0].stop.clone());
-            tasks[0].set.spawn(run);
-            stage
-        });
+        let fan_out = RecordingFanOut(fan_out);
+        let input: Arc<dyn Consumer> = match self.pipeline.stage {
+            Some(holding) => {
+                let stage = Arc::new(Stage::runtime(&ctx("processor.p"), holding, fan_out));
+                let (backlog, stop) = (stage.backlog().clone(), tasks[0].stop.clone());
+                tasks[0].set.spawn(async move { stage.run(stop).await });
+                backlog
+            }
+            None => Arc::new(fan_out),
+        };
 
         let mut intake = Intake::new(&ctx("receiver.r"));
         if self.pipeline.is_scraped {
@@ -231,8 +235,7 @@ impl SimulatedGateway {
         }
         self.running = Some(Running {
             intake,
-            stage,
-            fan_out,
+            input,
             tasks,
         });
     }
@@ -348,11 +351,7 @@ impl SimulatedGateway {
         );
 
         let running = self.running.as_ref().unwrap();
-        let result = match &running.stage {
-            Some(stage) => running.intake.submit(&stage.backlog, batch).await.map(drop),
-            None => running.fan_out.submit(&running.intake, batch).await,
-        };
-        if let Err(refusal) = result {
+        if let Err(refusal) = running.intake.submit(&*running.input, batch).await {
             assert!(
                 refusal.is_retryable(),
                 "a shortage is a permanent error: {refusal}"

@@ -1,18 +1,21 @@
-//! A stateful processor that changes nothing. Like tail sampling and `otelcol.processor.interval`,
-//! it keeps its input in a [`InputBacklog`], and acknowledges a record once the output is committed.
+//! A stateful processor that changes nothing, on the real worker loop.
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{MissedTickBehavior, interval, sleep};
-use tokio_util::sync::CancellationToken;
+use bytes::Bytes;
+use tokio::time::Instant;
 
-use super::fan_out::{FanOut, batch};
+use super::{
+    backend::BackendProtocol,
+    fan_out::{RecordingFanOut, batch},
+};
 use crate::{
-    batch::{QueueKey, Refusal},
-    delivery::body_of,
-    graph::ComponentContext,
-    ingest::Intake,
-    stateful::InputBacklog,
+    batch::QueueKey,
+    graph::{ComponentContext, ComponentError},
+    stateful::{
+        FlushCause, Flushed, InputBacklog, Output, OutputPath, QueuedRecord, StatefulProcessor,
+        StatefulRuntime, Step,
+    },
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -24,95 +27,69 @@ pub(super) struct Holding {
 }
 
 pub(super) struct Stage {
-    pub(super) backlog: InputBacklog,
-    ctx: ComponentContext,
     holding: Holding,
-    intake: Intake,
-    output: Arc<FanOut>,
+    protocol: BackendProtocol,
+}
+
+pub(super) struct HeldRecords {
+    records: Vec<QueuedRecord>,
+    next_tick: Instant,
 }
 
 impl Stage {
-    pub(super) fn new(ctx: ComponentContext, holding: Holding, output: Arc<FanOut>) -> Self {
-        Self {
-            backlog: InputBacklog::new(ctx.clone()),
-            intake: Intake::behind_backlog(&ctx),
-            ctx,
-            holding,
-            output,
-        }
+    pub(super) fn runtime(
+        ctx: &ComponentContext,
+        holding: Holding,
+        output: RecordingFanOut,
+    ) -> StatefulRuntime<Self> {
+        let protocol = output.0.protocol;
+        let backlog = Arc::new(InputBacklog::new(ctx.clone()));
+        let path = OutputPath::new(ctx, Arc::new(output));
+        StatefulRuntime::new(ctx, Self { holding, protocol }, backlog, path)
+    }
+}
+
+impl StatefulProcessor for Stage {
+    type State = HeldRecords;
+
+    async fn restore(&self, _: &QueueKey, _: &wal::Queue) -> Result<HeldRecords, ComponentError> {
+        Ok(HeldRecords {
+            records: Vec::new(),
+            next_tick: Instant::now() + self.holding.interval,
+        })
     }
 
-    pub(super) async fn run(
-        self: Arc<Self>,
-        stop: CancellationToken,
-    ) -> Result<(), crate::graph::ComponentError> {
-        let work = |key, queue, stop| self.clone().work(key, queue, stop);
-        self.backlog.run(stop, work).await
-    }
-
-    async fn work(
-        self: Arc<Self>,
-        key: QueueKey,
-        queue: wal::Queue,
-        stop: CancellationToken,
-    ) -> Result<(), crate::graph::ComponentError> {
-        let mut reader = queue.reader().unwrap();
-        let mut held = Vec::new();
-        let mut ticks = interval(self.holding.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        ticks.reset();
-
-        while !stop.is_cancelled() {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                entry = reader.next() => {
-                    held.push(entry.unwrap());
-                    continue;
-                }
-                _ = ticks.tick() => {}
-                () = self.ctx.services().shutdown().flush_due(), if !held.is_empty() => {}
-            }
-
-            for entries in std::mem::take(&mut held).chunks(self.holding.records_max) {
-                let Some(outcome) = self.forward(&key, entries, &stop).await else {
-                    return Ok(());
-                };
-                for entry in entries {
-                    queue.ack(entry.position, outcome);
-                }
-            }
-        }
+    fn ingest(
+        &self,
+        held: &mut HeldRecords,
+        record: QueuedRecord,
+        _: &mut Step,
+    ) -> Result<(), ComponentError> {
+        held.records.push(record);
         Ok(())
     }
 
-    /// Forwards records as one batch. Returns `None` if it is still refused when `stop` is cancelled.
-    async fn forward(
+    fn next_deadline(&self, held: &HeldRecords) -> Option<Instant> {
+        Some(held.next_tick)
+    }
+
+    fn flush(
         &self,
-        key: &QueueKey,
-        entries: &[wal::Entry],
-        stop: &CancellationToken,
-    ) -> Option<wal::Outcome<'static>> {
-        let bodies: Vec<_> = entries
-            .iter()
-            .map(|entry| body_of(key, &entry.record).unwrap().1)
-            .collect();
-        let items = entries.iter().map(|entry| entry.record.items).sum();
-        let batch = batch(
-            self.output.protocol,
-            key.tenant.clone(),
-            items,
-            bodies.concat().into(),
-        );
-        loop {
-            match self.output.submit(&self.intake, batch.clone()).await {
-                Ok(()) => return Some(wal::Outcome::Delivered),
-                Err(refusal) if refusal.is_retryable() => {
-                    stop.run_until_cancelled(sleep(Refusal::RETRY_AFTER))
-                        .await?;
-                }
-                Err(Refusal { reason, .. }) => return Some(wal::Outcome::Dropped { reason }),
+        held: &mut HeldRecords,
+        _: FlushCause,
+        step: &mut Step,
+    ) -> Result<Flushed, ComponentError> {
+        held.next_tick = Instant::now() + self.holding.interval;
+        for records in std::mem::take(&mut held.records).chunks(self.holding.records_max) {
+            let bodies: Vec<Bytes> = records.iter().map(|it| it.body.clone()).collect();
+            let items = records.iter().map(|it| it.entry.record.items).sum();
+            let tenant = step.key().tenant.clone();
+            let merged = batch(self.protocol, tenant, items, bodies.concat().into());
+            step.emit(Output::new(merged.context, [merged.payload]));
+            for QueuedRecord { entry, .. } in records {
+                step.ack(entry.position, entry.record.items, &[]);
             }
         }
+        Ok(Flushed::All)
     }
 }
