@@ -293,7 +293,7 @@ impl KeyedState for Component {
                 .for_tenant(&self.ctx, tenant, &deltas)
                 .await?;
             journal
-                .append(self.ctx.services().wal(), chunk.body.clone())
+                .append(chunk.body.clone())
                 .await
                 .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
 
@@ -371,7 +371,7 @@ impl Component {
 
         let (totals, converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.merge(journal.stage(&tenant, totals));
+        staged.merge(journal.stage(totals));
         staged.effects.then(move || pending_change.commit());
         Ok(staged)
     }

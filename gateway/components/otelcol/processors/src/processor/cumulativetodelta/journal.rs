@@ -13,16 +13,16 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{BatchContext, QueueKey, Refusal, Signal, StagedWrites, Tenant},
-    delivery::{body_of, record_of},
+    batch::{QueueKey, Refusal, Signal, StagedWrites, Tenant},
     graph::{ComponentContext, ComponentError},
+    stateful::Journal,
 };
 use parking_lot::Mutex;
 use protos::{DeltaState, ExpiringState, Fields, FirstPointPolicy, LatestPoints, MovableState};
 use support::clock;
 use tokio::{
     sync::{OnceCell, RwLock},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -32,9 +32,8 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Default retention of an idle series. A series that is idle for longer has usually ended.
 pub(super) const RETENTION: Duration = Duration::from_secs(3600);
 
-/// How long to wait for a record before rechecking the record count, because a corrupt record never
-/// arrives.
-const READ_WAIT: Duration = Duration::from_secs(1);
+/// Precedes the journal's name in that of [`CumulativeJournal::stale_before`].
+const STALE_PREFIX: &str = "stale:";
 
 /// The journals of all tenants, opened on first use.
 #[derive(Default)]
@@ -61,8 +60,7 @@ impl Default for JournalSlot {
 /// The journal of one tenant.
 #[derive(Clone, Debug)]
 pub(super) struct CumulativeJournal {
-    key: QueueKey,
-    queue: wal::Queue,
+    journal: Journal,
     /// When the journal was created, as Unix time in nanoseconds.
     begun: u64,
     /// When this process opened it.
@@ -152,14 +150,7 @@ impl TenantJournals {
         stop: CancellationToken,
     ) {
         // The journals of earlier runs expire too.
-        let names = ctx
-            .services()
-            .wal()
-            .queue_names(|name| QueueKey::journal_tenant(name, ctx.id()).is_some());
-        for tenant in names
-            .iter()
-            .filter_map(|name| Tenant::new(QueueKey::journal_tenant(name, ctx.id())?).ok())
-        {
+        for (tenant, _) in Journal::list(ctx) {
             self.slots.lock().entry(tenant).or_default();
         }
 
@@ -177,7 +168,7 @@ impl TenantJournals {
                 .collect();
             for journal in all.iter().filter_map(|cell| cell.get()) {
                 let before = clock::cutoff(age.unwrap_or(RETENTION));
-                if let Err(error) = journal.merge(ctx.services().wal(), before).await {
+                if let Err(error) = journal.merge(before).await {
                     let component = ctx.id();
                     tracing::warn!(%component, "failed to compact the cumulative values in the WAL: {error}");
                 }
@@ -217,7 +208,7 @@ impl TenantJournals {
                 wal.remove_counter(&name, None);
                 wal.sync_progress()?;
                 wal.remove_queue(&name)
-                    .map(|_| wal.remove_counter(&stale_counter_name(&name), None))
+                    .map(|_| wal.remove_counter(&format!("{STALE_PREFIX}{name}"), None))
             };
             // After a failure, the next run finds the journal again.
             let _ = engine::task::run_blocking(remove).await;
@@ -231,25 +222,17 @@ impl CumulativeJournal {
             signal: Signal::Metrics,
             tenant: tenant.clone(),
         };
-        let wal = ctx.services().wal().clone();
-        let name = key.journal_name(ctx.id());
-        let _permit = ctx.services().acquire_open_permit().await;
-        // Creating a queue does an fsync.
-        let opened = engine::task::run_blocking(move || {
-            let queue = wal.queue(&name, wal::QueueLimits::default())?;
-            let stale_before = wal.open_counter(&stale_counter_name(&name))?;
-            Ok::<_, wal::Error>((queue, wal.open_counter(&name)?, stale_before))
-        });
-        let opened = opened.await.map_err(|error| error.to_string())?;
-        let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;
-        queue.mark_as_state();
+        let journal = Journal::open(ctx, &key).await?;
+        let (begun, stale_before) = (
+            journal.open_counter("")?,
+            journal.open_counter(STALE_PREFIX)?,
+        );
         let now = clock::nanoseconds();
         if !(1..=now).contains(&begun.get()) {
             begun.add(now.wrapping_sub(begun.get()));
         }
         Ok(Self {
-            key,
-            queue,
+            journal,
             begun: begun.get(),
             opened: now,
             stale_before,
@@ -267,24 +250,19 @@ impl CumulativeJournal {
     }
 
     /// Stages the record that persists `totals`.
-    pub(super) fn stage(&self, tenant: &Tenant, totals: Bytes) -> StagedWrites {
+    pub(super) fn stage(&self, totals: Bytes) -> StagedWrites {
         let totals = without_unknown_fields(totals);
         if totals.is_empty() {
             return StagedWrites::nothing();
         }
-        StagedWrites::append(self.queue.clone(), journal_record(tenant, totals))
+        let (queue, record) = self.journal.stage(totals);
+        StagedWrites::append(queue, record)
     }
 
     /// Commits a record.
-    pub(super) async fn append(&self, wal: &wal::Wal, values: Bytes) -> Result<(), ComponentError> {
-        let append = wal::Append {
-            queues: (&self.queue).into(),
-            record: journal_record(&self.key.tenant, values),
-        };
-        wal.commit(vec![append])
-            .await
-            .map_err(|error| error.to_string())?;
-        Ok(())
+    pub(super) async fn append(&self, values: Bytes) -> Result<(), wal::CommitError> {
+        let (_, record) = self.journal.stage(values);
+        self.journal.commit(vec![record], Vec::new()).await
     }
 
     /// Returns the last data point of each series, and the positions of all records.
@@ -292,13 +270,9 @@ impl CumulativeJournal {
         let mut latest = StoredValues::default();
         latest.received.set_time(clock::nanoseconds());
         let mut records = Vec::new();
-        let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
-        while (records.len() as u64) < self.queue.pending_records() {
-            let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {
-                continue;
-            };
-            let entry = entry.map_err(|error| error.to_string())?;
-            let (_, totals) = body_of(&self.key, &entry.record)?;
+        let mut reader = self.journal.reader()?;
+        while let Some(entry) = reader.next().await? {
+            let totals = self.journal.body_of(&entry.record)?;
             latest.received.take(records.len(), &totals, |_| {});
             // An invalid chunk was refused after it had been stored.
             let _ = latest.imported.import(&totals);
@@ -308,25 +282,21 @@ impl CumulativeJournal {
     }
 
     /// Compacts all records into one, dropping data points older than `before`.
-    async fn merge(&self, wal: &wal::Wal, before: u64) -> Result<(), ComponentError> {
-        if self.queue.pending_records() < 2 {
+    async fn merge(&self, before: u64) -> Result<(), ComponentError> {
+        if self.journal.queue().pending_records() < 2 {
             return Ok(());
         }
         let (mut latest, records) = self.read().await?;
         latest.forget(before);
         let totals = latest.encode();
         if !totals.is_empty() {
-            self.append(wal, totals.into()).await?;
+            self.append(totals.into()).await?;
         }
         for position in records {
-            self.queue.ack(position, wal::Outcome::Delivered);
+            self.journal.queue().ack(position, wal::Outcome::Delivered);
         }
         Ok(())
     }
-}
-
-fn stale_counter_name(journal: &str) -> String {
-    format!("stale:{journal}")
 }
 
 /// Keeps a client's unknown fields from being loaded as imported baselines.
@@ -338,15 +308,6 @@ fn without_unknown_fields(request: Bytes) -> Bytes {
 
     let known = Fields::new(&request).filter(|field| field.number == RESOURCE_METRICS);
     known.flat_map(|field| field.raw).copied().collect()
-}
-
-/// The record has an item count of 0, because its data points are counted in the output.
-fn journal_record(tenant: &Tenant, totals: Bytes) -> wal::Record {
-    let context = BatchContext {
-        tenant: tenant.clone(),
-        ..BatchContext::default()
-    };
-    record_of(&context, totals, 0)
 }
 
 #[cfg(test)]
@@ -404,7 +365,7 @@ mod tests {
         let journal = CumulativeJournal::open(&ctx, &tenant).await.unwrap();
 
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
-            let staged = journal.stage(&tenant, encode_totals(names, value, value as u64));
+            let staged = journal.stage(encode_totals(names, value, value as u64));
             let appends = staged
                 .appends
                 .into_iter()
@@ -416,7 +377,7 @@ mod tests {
         }
 
         for (before, expected) in [(0, "a{}=3@3 b{}=1@1"), (2, "a{}=3@3 b{}=1@1")] {
-            journal.merge(wal, before).await.unwrap();
+            journal.merge(before).await.unwrap();
             let (latest, records) = journal.read().await.unwrap();
             assert_eq!(
                 (shown(&latest.encode()), records.len()),
@@ -424,14 +385,14 @@ mod tests {
             );
         }
 
-        let staged = journal.stage(&tenant, encode_totals(&["a"], 4, 4));
+        let staged = journal.stage(encode_totals(&["a"], 4, 4));
         let (queue, record) = staged.appends.into_iter().next().unwrap();
         let append = wal::Append {
             queues: (&queue).into(),
             record,
         };
         wal.commit(vec![append]).await.unwrap();
-        journal.merge(wal, 2).await.unwrap();
+        journal.merge(2).await.unwrap();
         let (latest, _) = journal.read().await.unwrap();
         assert_eq!(shown(&latest.encode()), "a{}=4@4", "b has expired");
     }
