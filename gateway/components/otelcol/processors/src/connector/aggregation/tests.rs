@@ -7,11 +7,14 @@ use std::sync::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{ConsumeFuture, MemoryBudget},
+    batch::{ConsumeFuture, MemoryBudget, OtlpPayload, Refusal, StagedWrites, Tenant},
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
 };
 use futures::FutureExt;
+use parking_lot::Mutex;
+use protos::Signal;
 use protos::otlp::{
     ExportMetricsServiceRequest, Message,
     metrics::v1::{
@@ -189,7 +192,7 @@ impl AggregationFixture {
             async move { aggregation.run(stop).await }
         });
         TestInstance {
-            input: TestInput(aggregation),
+            input: aggregation,
             intake: Intake::new(&self.ctx),
             stop,
             running,
@@ -203,16 +206,8 @@ fn test_context(directory: &tempfile::TempDir) -> ComponentContext {
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 
-struct TestInput(Arc<SpanAggregation<RequestCounter>>);
-
-impl Consumer for TestInput {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move { self.0.accept(&batch).await })
-    }
-}
-
 struct TestInstance {
-    input: TestInput,
+    input: Arc<SpanAggregation<RequestCounter>>,
     intake: Intake,
     stop: CancellationToken,
     running: JoinHandle<Result<(), ComponentError>>,
@@ -236,7 +231,7 @@ impl TestInstance {
     async fn count(&self, tenant: &str, headers: &[(&str, &str)]) {
         let taken = self
             .intake
-            .submit(&self.input, tenant_batch(tenant, headers));
+            .submit(&*self.input, tenant_batch(tenant, headers));
         taken.await.unwrap();
     }
 

@@ -1,16 +1,15 @@
 //! Sends unpaired spans to the new owners of their traces.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{convert::Infallible, future::pending, sync::atomic::Ordering, time::Duration};
 
-use bytes::Bytes;
 use connectors::SpanAggregator;
 use engine::{
-    cluster::{RingKey, StateChunk, StateExport},
-    graph::ComponentError,
+    cluster::{RingKey, StateChunk, StateExport, TransferError},
+    stateful::{MovableProcessor, SpanTransfer, Step},
 };
 use protos::{Signal, split_bytes};
 
-use super::{AggregationWorker, SharedState, TenantAggregate};
+use super::{SpanAggregation, SpanCounter, TenantAggregate};
 
 /// Other members can route by a new ring this long before this node learns of it.
 const GOSSIP_GRACE: Duration = Duration::from_secs(3);
@@ -18,7 +17,26 @@ const GOSSIP_GRACE: Duration = Duration::from_secs(3);
 /// Covers the longest wait for another member's spans.
 const REBALANCE_GRACE: Duration = Duration::from_secs(60);
 
-impl<A: SpanAggregator> SharedState<A> {
+/// Unpaired spans on their way to a member.
+pub(super) struct MovingSpans {
+    member: String,
+    chunk: StateChunk,
+}
+
+impl<A: SpanAggregator> SpanAggregation<A> {
+    pub(super) async fn export_on_request(&self) -> Infallible {
+        let counter = self.0.processor();
+        let mut requests = SpanTransfer::subscribe(counter.transfer.as_deref());
+        while let Some(request) = requests.recv().await {
+            if counter.state.is_sharded.load(Ordering::Relaxed) {
+                self.0.export(&request.export).await;
+            }
+        }
+        pending().await
+    }
+}
+
+impl<A: SpanAggregator> SpanCounter<A> {
     /// How much longer a span waits for its pair, which may have reached another node.
     pub(super) fn pairing_grace(&self) -> Duration {
         match &self.transfer {
@@ -28,65 +46,53 @@ impl<A: SpanAggregator> SharedState<A> {
             _ => Duration::ZERO,
         }
     }
+
+    pub(super) fn keep_unpaired(&self, counts: &mut TenantAggregate<A>, spans: &MovingSpans) {
+        let now = self.now(counts);
+        counts.aggregate.ingest(&spans.chunk.body, now);
+        counts.is_silent = false;
+    }
 }
 
-impl<A: SpanAggregator> AggregationWorker<A> {
-    /// Spans that a member does not acknowledge stay on this node.
-    pub(super) async fn export_unpaired(
-        &mut self,
-        export: &StateExport,
-        reader: &mut wal::Reader,
-    ) -> Result<(), ComponentError> {
-        if !self.shared.state.is_sharded.load(Ordering::Relaxed) {
-            return Ok(());
-        }
+impl<A: SpanAggregator> MovableProcessor for SpanCounter<A> {
+    type Export = ();
 
-        let queued = self.queue.pending_records();
-        while (self.unacked.len() as u64) < queued
-            && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
-        {
-            self.count(entry, reader).await?;
-        }
+    const EXPORTS_QUEUED_INPUT: bool = true;
 
-        let owners = export.clone();
-        let take_moved = move |counts: &mut TenantAggregate<A>| {
-            let new_owner = |trace: &[u8]| {
-                owners
-                    .new_owner(RingKey::from_identity(trace))
-                    .map(str::to_owned)
-            };
-            let metadata = counts.metadata.clone().unwrap_or_default();
-            (counts.aggregate.take_unpaired(&new_owner), metadata)
+    fn begin_export(&self, counts: &mut Self::State, export: &StateExport, step: &mut Step) {
+        let new_owner = |trace: &[u8]| {
+            let owner = export.new_owner(RingKey::from_identity(trace));
+            owner.map(str::to_owned)
         };
-        let (moved, metadata) = self.work(usize::MAX, take_moved).await?;
-
-        let mut has_sent = false;
-        for (owner, spans) in moved {
+        for (member, spans) in counts.aggregate.take_unpaired(&new_owner) {
             for part in split_bytes(Signal::Traces, &spans.into(), StateChunk::BYTES) {
                 let chunk = StateChunk {
-                    tenant: self.key.tenant.clone(),
-                    metadata: metadata.clone(),
-                    body: part.body.clone(),
+                    metadata: counts.metadata.clone().unwrap_or_default(),
+                    ..StateChunk::new(step.key().tenant.clone(), part.body)
                 };
-                match export.send(&owner, chunk).await {
-                    Ok(()) => has_sent = true,
-                    Err(_) => self.restore_unpaired(part.body).await?,
-                }
+                let member = member.clone();
+                counts.moving.push(MovingSpans { member, chunk });
             }
         }
-
-        // A flush removes the spans from the WAL, so that a restart does not count them here too.
-        if has_sent {
-            self.forward().await?;
-        }
-        Ok(())
     }
 
-    async fn restore_unpaired(&mut self, spans: Bytes) -> Result<(), ComponentError> {
-        self.work(spans.len(), move |counts| {
-            let now = counts.now();
-            counts.aggregate.ingest(&spans, now);
-        })
-        .await
+    fn next_chunk(&self, counts: &mut Self::State, _: &mut ()) -> Option<(String, StateChunk)> {
+        let spans = counts.moving.last()?;
+        Some((spans.member.clone(), spans.chunk.clone()))
+    }
+
+    /// Spans that a member does not acknowledge stay on this node.
+    fn end_chunk(
+        &self,
+        counts: &mut Self::State,
+        _: &mut (),
+        result: Result<(), TransferError>,
+        _: &mut Step,
+    ) {
+        match (counts.moving.pop(), result) {
+            (Some(spans), Err(_)) => self.keep_unpaired(counts, &spans),
+            // A flush removes the spans from the WAL, so that a restart does not count them here too.
+            _ => counts.is_flush_due = true,
+        }
     }
 }
