@@ -58,7 +58,7 @@ fn configuration(generation: u32) -> String {
 
 #[derive(Default)]
 struct Backend {
-    is_down: bool,
+    rejects_second_node: bool,
     /// The node that delivered each host's data.
     senders: BTreeMap<String, String>,
 }
@@ -69,7 +69,7 @@ async fn store(
     body: String,
 ) -> StatusCode {
     let mut backend = backend.lock();
-    if backend.is_down {
+    if backend.rejects_second_node && node == "node-1" {
         return StatusCode::SERVICE_UNAVAILABLE;
     }
     for host in body.split('"').filter(|text| text.starts_with("host-")) {
@@ -184,8 +184,8 @@ async fn routing_outlasts_a_rollout_and_ends_with_a_handover() {
         assert_eq!(deliver(addresses, seconds).await, owners);
     }
 
-    // Both nodes get a backlog, and then a file of their own.
-    backend.lock().is_down = true;
+    // The second node gets a backlog, and then each node has a file of its own.
+    backend.lock().rejects_second_node = true;
     send(&addresses[0], 4).await;
     cluster.set_configuration(&configuration(3));
     nodes[1].get("/-/reload").await;
