@@ -490,7 +490,7 @@ impl Intake {
         let mut skipped: Vec<String> = Vec::new();
         // The WAL does not report whose share is full, so droppable records are then written last.
         let mut defers_droppable = false;
-        let mut has_reopened_outbox = false;
+        let mut reopened: Vec<String> = Vec::new();
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         let revision = self.gate.open_revision();
         // A commit is atomic, so one full queue fails it. Each round then leaves out queues, waits
@@ -531,13 +531,16 @@ impl Intake {
                 {
                     return Err(commit_refusal(full));
                 }
-                // An idle outbox can be removed between its selection and the commit.
-                Err(wal::CommitError::QueueRemoved { queue })
-                    if !has_reopened_outbox
-                        && QueueLocation::from_queue_name(&queue) == QueueLocation::OUTBOX =>
-                {
-                    has_reopened_outbox = true;
-                    self.prepare_appends(&mut staged, verbatim.as_ref()).await?;
+                // An idle queue can be removed between its selection and the commit.
+                Err(wal::CommitError::QueueRemoved { queue }) if !reopened.contains(&queue) => {
+                    if QueueLocation::from_queue_name(&queue) == QueueLocation::OUTBOX {
+                        self.prepare_appends(&mut staged, verbatim.as_ref()).await?;
+                    } else if self.backpressure == Backpressure::Skip {
+                        self.reopen_queue(&mut staged, &queue).await?;
+                    } else {
+                        return Err(commit_refusal(wal::CommitError::QueueRemoved { queue }));
+                    }
+                    reopened.push(queue);
                 }
                 // With `block_on_overflow`, the client waits for space.
                 Err(full @ wal::CommitError::QueueFull { .. })
@@ -594,6 +597,32 @@ impl Intake {
             self.count_missed(&staged, &queue, "queue_full");
         }
         Ok((accepted, wal::Committed::Appended))
+    }
+
+    /// Creates a removed queue again for the records of a source that cannot retry. Its component
+    /// sets the limits when it finds the queue.
+    async fn reopen_queue(&self, staged: &mut StagedWrites, removed: &str) -> Result<(), Refusal> {
+        let Some((owner, key)) = QueueKey::parse(removed) else {
+            return Ok(());
+        };
+        let name = key.queue_name(owner, QueueLocation::First);
+        let wal = self.services.wal().clone();
+        let open = move || match wal.find_queue(&name) {
+            Some(queue) => Ok(queue),
+            None => wal.queue(&name, wal::QueueLimits::default()),
+        };
+        let opened = wal::spawn_blocking(open).await;
+        let opened = opened
+            .unwrap_or(Err(wal::Error::Closed))
+            .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?;
+
+        for (queue, _) in &mut staged.appends {
+            if queue.name() == removed {
+                *queue = opened.clone().without_retry();
+            }
+        }
+        self.services.queues().rescan();
+        Ok(())
     }
 
     /// Commits the records of each queue on their own. Returns the queues that refused them, each

@@ -1,7 +1,10 @@
 //! Tests of the removal of idle tenants' queues.
 
 use super::*;
-use crate::{batch::QueueKey, stateful::InputBacklog};
+use crate::{
+    batch::{ConsumeFuture, Consumer, QueueKey},
+    stateful::InputBacklog,
+};
 
 #[test]
 fn idle_tenant_queue_is_removed_and_its_counts_remain() {
@@ -33,6 +36,40 @@ fn idle_tenant_queue_is_removed_and_its_counts_remain() {
                 "{metrics}"
             );
         }
+        rig.end().await;
+    });
+}
+
+/// Delays each commit until the queue that was selected for it has been removed as idle.
+struct DelayedCommit(Arc<QueueSender>);
+
+impl Consumer for DelayedCommit {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let staged = self.0.consume(batch).await?;
+            tokio::time::sleep(Duration::from_mins(70)).await;
+            assert!(staged.appends[0].0.is_removed());
+            Ok(staged)
+        })
+    }
+}
+
+#[test]
+fn removal_of_an_idle_queue_loses_no_batch() {
+    clock::run(async {
+        let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
+        rig.run();
+        let context = BatchContext {
+            tenant: Tenant::new("a").unwrap(),
+            ..BatchContext::default()
+        };
+        let payload = OtlpPayload::plain(Signal::Logs, 1, logs([0])).into();
+        let intake = Intake::new(&rig.ctx).without_backpressure();
+        let destination = DelayedCommit(rig.sender.clone());
+        let batch = Batch { context, payload };
+        intake.submit(&destination, batch).await.unwrap();
+
+        assert_eq!(rig.drained("a").await.delivered, 1);
         rig.end().await;
     });
 }
