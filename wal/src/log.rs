@@ -38,8 +38,9 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{CommitError, Error, OpenError};
+use crate::format::metadata::{FORMAT, NEWEST_FORMAT};
 use crate::format::record::{HEADER, LARGE, Record, UnsequencedRecord};
-use crate::format::segment;
+use crate::format::{segment, version};
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::ReadRange;
 use crate::index::pool::Pool;
@@ -175,6 +176,22 @@ impl Wal {
                 has_writer_returned,
             }),
         })
+    }
+
+    /// Raises or lowers the format, so that 0.3.0 refuses the WAL while it would send records
+    /// through the wrong processors. The format stays across restarts. This blocks.
+    pub fn set_has_earlier_revisions(&self, has_earlier_revisions: bool) -> std::io::Result<()> {
+        let shared = &self.inner.shared;
+        // Another process may have the directory by now.
+        if shared.is_closed() {
+            return Ok(());
+        }
+        let format = if has_earlier_revisions {
+            NEWEST_FORMAT
+        } else {
+            FORMAT
+        };
+        version::set(&shared.options.path, format)
     }
 
     /// Whether commits with a key are deduplicated.

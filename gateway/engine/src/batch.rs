@@ -28,6 +28,7 @@ pub(crate) mod plain_cache;
 mod prometheus;
 mod pyroscope;
 mod queue_key;
+mod revision;
 pub(crate) mod shared_log;
 mod signal;
 mod tenant;
@@ -56,6 +57,11 @@ pub use queue_key::{
     QueueKey, QueueLocation, capped_letters_name, component_of, dead_letters_name, dead_letters_of,
     exact_name, exporter_type, has_capped_letters, parse_dead_letters_name, set_aside_from,
     set_aside_name,
+};
+pub(crate) use queue_key::{is_revisions_name, revisions_name};
+pub use revision::{PeerRevision, Revision, RevisionId, UNLOADABLE_REVISION};
+pub(crate) use revision::{
+    PinnedProcessor, RevisionHop, RevisionHops, copy_marks, unmarked_attributes,
 };
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
@@ -140,6 +146,9 @@ pub struct BatchContext {
     /// The consumers to use instead of the running ones, for data that was queued before a reload. It
     /// is not stored in the WAL.
     pub pinned: Option<Arc<PinnedConsumers>>,
+    /// The processors and outputs to use instead of the running ones, for data that has waited in a
+    /// queue.
+    pub revision: Option<Arc<Revision>>,
 }
 
 impl BatchContext {

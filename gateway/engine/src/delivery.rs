@@ -24,6 +24,7 @@ mod loop_guard;
 mod operations;
 mod order;
 mod origin_name;
+mod orphan;
 mod pair;
 mod parking;
 mod partitioning;
@@ -62,6 +63,7 @@ pub use handoff::{
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
+pub use orphan::{OTLP_ORPHAN, OrphanedQueues};
 pub use partitioning::{first_log_time, first_sample_time, partition_record};
 pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use peer_outboxes::PeerOutboxes;

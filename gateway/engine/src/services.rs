@@ -195,6 +195,10 @@ impl Services {
         storage::register_metrics(&wal, &self.metrics);
         self.shared.ledger.follow(wal.clone());
         limit_stored_dead_letters(&wal);
+        let revisions = wal.queue_names(crate::batch::is_revisions_name);
+        for queue in revisions.iter().filter_map(|name| wal.find_queue(name)) {
+            queue.mark_as_state();
+        }
         let already = self.shared.wal.set(wal).is_err();
         debug_assert!(!already, "the WAL is opened once");
     }

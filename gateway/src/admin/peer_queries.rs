@@ -155,6 +155,7 @@ pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> 
         client: None,
         ring: None,
         otlp: None,
+        revision: None,
         body: serde_json::to_vec(query).ok()?.into(),
     };
     match app.services().cluster().send(member, peer_request).await {

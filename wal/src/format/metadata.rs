@@ -12,6 +12,10 @@ use crate::index::window::AckedRange;
 /// wrote.
 pub(crate) const FORMAT: u32 = 2;
 
+/// The newest format that this release reads. It has the same layout, and a WAL has it only while
+/// [some records need it](crate::Wal::set_has_earlier_revisions).
+pub(crate) const NEWEST_FORMAT: u32 = 3;
+
 /// The key prefix of request key entries, which can be very numerous.
 pub(crate) const KEYS: u8 = b'k';
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::atomic_file::replace_file;
 use crate::error::OpenError;
-use crate::format::metadata::FORMAT;
+use crate::format::metadata::{FORMAT, NEWEST_FORMAT};
 
 /// The name of the file in the WAL directory. It holds one line of text.
 const FILE: &str = "format";
@@ -20,9 +20,9 @@ const PREFIX: &str = "corten log, format ";
 pub(crate) fn check(path: &Path) -> Result<Option<u32>, OpenError> {
     let version = read_version(path);
     match version {
-        Some(version) if version > FORMAT => Err(OpenError::NewerFormat {
+        Some(version) if version > NEWEST_FORMAT => Err(OpenError::NewerFormat {
             found: version,
-            supported: FORMAT,
+            supported: NEWEST_FORMAT,
         }),
         version => Ok(version),
     }
@@ -33,14 +33,19 @@ fn read_version(path: &Path) -> Option<u32> {
     text.strip_prefix(PREFIX)?.trim_end().parse().ok()
 }
 
-/// Writes the file, unless it is up to date.
+/// Writes the file if it is missing or has an older format.
 pub(crate) fn write(path: &Path) -> io::Result<()> {
-    if read_version(path) == Some(FORMAT) {
+    set(path, read_version(path).unwrap_or_default().max(FORMAT))
+}
+
+/// Writes the file, unless it has this version.
+pub(crate) fn set(path: &Path, version: u32) -> io::Result<()> {
+    if read_version(path) == Some(version) {
         return Ok(());
     }
 
     replace_file(&path.join(FILE), 0o666, |file| {
-        writeln!(file, "{PREFIX}{FORMAT}")
+        writeln!(file, "{PREFIX}{version}")
     })
 }
 
@@ -60,19 +65,22 @@ mod tests {
         }
         fs::write(
             directory.path().join(FILE),
-            format!("{PREFIX}{}\n", FORMAT + 1),
+            format!("{PREFIX}{}\n", NEWEST_FORMAT + 1),
         )
         .unwrap();
         let refused = check(directory.path()).unwrap_err();
         assert_eq!(
             refused,
             OpenError::NewerFormat {
-                found: FORMAT + 1,
-                supported: FORMAT
+                found: NEWEST_FORMAT + 1,
+                supported: NEWEST_FORMAT
             }
         );
         let text = refused.to_string();
-        assert!(text.contains(&format!("format {}", FORMAT + 1)), "{text}");
-        assert!(text.contains(&format!("up to {FORMAT}")), "{text}");
+        assert!(
+            text.contains(&format!("format {}", NEWEST_FORMAT + 1)),
+            "{text}"
+        );
+        assert!(text.contains(&format!("up to {NEWEST_FORMAT}")), "{text}");
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::error::OpenError;
 use crate::format::metadata::{
-    FORMAT, IdAllocator, MetadataKey, QueueProgress, StreamHead, decode_counter, decode_members,
+    IdAllocator, MetadataKey, NEWEST_FORMAT, QueueProgress, StreamHead, decode_counter,
+    decode_members,
 };
 use crate::format::record::{RecordKey, StoredRecord};
 use crate::index::StreamState;
@@ -71,9 +72,9 @@ pub(crate) fn check_format(
     let format = metadata.iter().find(|(key, _)| *key == MetadataKey::Format);
     let format = format.and_then(|(_, value)| <[u8; 4]>::try_from(&value[..]).ok());
     match format.map(u32::from_le_bytes) {
-        Some(version) if version > FORMAT => Err(OpenError::NewerFormat {
+        Some(version) if version > NEWEST_FORMAT => Err(OpenError::NewerFormat {
             found: version,
-            supported: FORMAT,
+            supported: NEWEST_FORMAT,
         }),
         _ => Ok(()),
     }

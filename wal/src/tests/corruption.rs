@@ -8,7 +8,7 @@ use std::path::Path;
 use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
 use crate::format::frame::AtomicWriteBatch;
-use crate::format::metadata::{FORMAT, MetadataKey};
+use crate::format::metadata::{MetadataKey, NEWEST_FORMAT};
 use crate::store::{RecoveryMode, RocksStore};
 use crate::{OpenError, Outcome, Wal, recovery};
 
@@ -341,7 +341,10 @@ async fn newer_format_is_refused_and_unchanged() {
         RecoveryMode::Strict,
     )
     .unwrap();
-    let notes = vec![(MetadataKey::Format, (FORMAT + 1).to_le_bytes().to_vec())];
+    let notes = vec![(
+        MetadataKey::Format,
+        (NEWEST_FORMAT + 1).to_le_bytes().to_vec(),
+    )];
     store
         .write(
             &AtomicWriteBatch {
@@ -357,8 +360,8 @@ async fn newer_format_is_refused_and_unchanged() {
         assert_eq!(
             error,
             OpenError::NewerFormat {
-                found: FORMAT + 1,
-                supported: FORMAT
+                found: NEWEST_FORMAT + 1,
+                supported: NEWEST_FORMAT
             }
         );
         assert!(error.to_string().contains("run the newer version"));

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{copy, folder, next, open, options, queue};
-use crate::format::metadata::{FORMAT, MetadataKey};
+use crate::format::metadata::{FORMAT, MetadataKey, NEWEST_FORMAT};
 use crate::{OpenError, Outcome, Position, Wal, offline};
 
 /// Copies the fixture of a format.
@@ -78,12 +78,12 @@ async fn newer_format_is_refused_before_any_change() {
         b"of a newer kind",
     )
     .unwrap();
-    let newer = format!("corten log, format {}\n", FORMAT + 1);
+    let newer = format!("corten log, format {}\n", NEWEST_FORMAT + 1);
     fs::write(folder.path().join("format"), newer).unwrap();
     let before = super::offline::everything(&folder.path().join("store"));
     let refused = OpenError::NewerFormat {
-        found: FORMAT + 1,
-        supported: FORMAT,
+        found: NEWEST_FORMAT + 1,
+        supported: NEWEST_FORMAT,
     };
     assert_eq!(Wal::open(options(folder.path())).unwrap_err(), refused);
     let words = refused.to_string();

@@ -10,6 +10,7 @@ pub static TABLE: &[Definition] = &[
     Definition::component::<enrich::Component>("loki.enrich", Stability::Experimental)
         .runs_in_tests(),
     component::<process::Component>("loki.process")
+        .with_queued_stages()
         .with_preview_blocks(&["stage.budget"])
         .runs_in_tests(),
     component::<relabel::Component>("loki.relabel").runs_in_tests(),
@@ -34,5 +35,7 @@ pub static TABLE: &[Definition] = &[
     component::<source::kubernetes_events::Component>("loki.source.kubernetes_events"),
     component::<source::podlogs::Component>("loki.source.podlogs").reads_logs(ReaderKind::Streams),
     component::<source::syslog::Component>("loki.source.syslog").deferrable(),
-    component::<write::Component>("loki.write").serves_in_tests(),
+    component::<write::Component>("loki.write")
+        .with_orphan(&write::ORPHAN)
+        .serves_in_tests(),
 ];

@@ -22,6 +22,7 @@ mod arguments;
 mod backend;
 mod encode;
 mod metrics;
+mod orphan;
 mod overflow;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -30,8 +31,8 @@ use backend::LokiBackend;
 use encode::PushEncoder;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal, StagedWrites,
-        Tenant, TenantSource,
+        Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal,
+        StagedWrites, Tenant, TenantSource,
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError, TenantRole},
@@ -43,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LogsReceiver, ReceiverExports};
 
 pub use arguments::Arguments;
+pub(crate) use orphan::ORPHAN;
 
 /// The `loki.write` component.
 pub struct Component {
@@ -159,14 +161,8 @@ impl Consumer for Component {
             // Endpoints with the same tenant and batch size share their bodies, which the WAL
             // stores once.
             let mut encoded = BTreeMap::new();
-            let has_login = batch.context.metadata.has_tenant_from(TenantSource::Login)
-                && !batch.context.tenant.is_none();
             for endpoint in &self.endpoints {
-                let fallback = if has_login || endpoint.tenant.is_none() {
-                    &batch.context.tenant
-                } else {
-                    &endpoint.tenant
-                };
+                let fallback = fallback_tenant(&batch.context, &endpoint.tenant);
                 let key = (fallback.clone(), endpoint.batch_bytes);
                 let bodies = match encoded.entry(key) {
                     std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
@@ -181,6 +177,17 @@ impl Consumer for Component {
             }
             Ok(staged)
         })
+    }
+}
+
+/// The tenant of the lines without a tenant label, for an endpoint with this `tenant_id`.
+fn fallback_tenant<'a>(context: &'a BatchContext, tenant_id: &'a Tenant) -> &'a Tenant {
+    let has_login =
+        context.metadata.has_tenant_from(TenantSource::Login) && !context.tenant.is_none();
+    if has_login || tenant_id.is_none() {
+        &context.tenant
+    } else {
+        tenant_id
     }
 }
 

@@ -308,6 +308,8 @@ pub enum RefusalCause {
     NoPeerHandler,
     /// The component on the owning node does not accept the signal.
     OtherConfiguration,
+    /// The node needs the text of the data's revision.
+    UnknownRevision,
 }
 
 impl Refusal {
@@ -326,7 +328,9 @@ impl Refusal {
                 Self::unavailable("no_consumer", message)
             }
             RefusalCause::BackendUnavailable => Self::unavailable("backend_unavailable", message),
-            RefusalCause::RingChanged => Self::unavailable("peer", message),
+            RefusalCause::RingChanged | RefusalCause::UnknownRevision => {
+                Self::unavailable("peer", message)
+            }
             RefusalCause::NoQuorum => Self::unavailable("no_quorum", message),
             RefusalCause::NoPeerHandler => Self::unavailable("no_peer_handler", message),
         };

@@ -251,6 +251,19 @@ pub fn dead_letters_of(name: &str) -> Option<&str> {
     parse_dead_letters_name(name).map(|(_, component)| component)
 }
 
+/// The name prefix of the queues that hold the texts of revisions.
+const REVISIONS: &str = "revisions:";
+
+/// Returns the name of the queue with the texts of a component's revisions.
+pub(crate) fn revisions_name(component: &str) -> String {
+    format!("{REVISIONS}{component}")
+}
+
+/// Whether a queue holds the texts of revisions.
+pub(crate) fn is_revisions_name(name: &str) -> bool {
+    name.starts_with(REVISIONS)
+}
+
 /// The name prefix of journals.
 const JOURNAL: &str = "journal/";
 

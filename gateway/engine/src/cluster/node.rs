@@ -45,7 +45,12 @@ use super::{
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
     zones::{TargetLocality, ZoneStatus},
 };
-use crate::{batch::SeriesTakeover, boxed, net::ListenAddress, panic::panic_text};
+use crate::{
+    batch::{PeerRevision, RefusalCause, SeriesTakeover},
+    boxed,
+    net::ListenAddress,
+    panic::panic_text,
+};
 
 /// Minimum time between ownership updates, so that a restart of many nodes causes few of them.
 const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
@@ -375,6 +380,25 @@ impl ClusterNode {
     /// If the member did not confirm it.
     #[boxed]
     pub async fn send(&self, member: &str, request: PeerRequest) -> Result<PeerAck, PeerError> {
+        let Some(revision) = &request.revision else {
+            return self.send_once(member, request).await;
+        };
+        // A member usually has the text of the revision already.
+        let without_text = PeerRequest {
+            revision: Some(PeerRevision::from_id(revision.id())),
+            ..request.clone()
+        };
+        match self.send_once(member, without_text).await {
+            Err(PeerError::Refused(refusal))
+                if refusal.has_cause(RefusalCause::UnknownRevision) =>
+            {
+                self.send_once(member, request).await
+            }
+            result => result,
+        }
+    }
+
+    async fn send_once(&self, member: &str, request: PeerRequest) -> Result<PeerAck, PeerError> {
         let Some(node) = &self.node else {
             return Err(PeerError::Unreachable(
                 "clustering is not enabled".to_owned(),

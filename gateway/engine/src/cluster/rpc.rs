@@ -559,6 +559,7 @@ mod tests {
             client: None,
             ring: None,
             otlp: None,
+            revision: None,
             body: Bytes::new(),
         }
     }

@@ -68,6 +68,8 @@ pub struct StateChunk {
     pub tenant: Tenant,
     /// The client headers, if the state is data that has yet to be forwarded.
     pub metadata: RequestMetadata,
+    /// The revision of that data, or of the input that the state was learned from.
+    pub revision: Option<crate::batch::PeerRevision>,
     /// The state, in a format defined by the component.
     pub body: Bytes,
 }
@@ -81,6 +83,7 @@ impl StateChunk {
         Self {
             tenant,
             metadata: RequestMetadata::default(),
+            revision: None,
             body,
         }
     }

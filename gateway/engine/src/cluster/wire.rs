@@ -13,8 +13,8 @@ use tonic_types::StatusExt;
 
 use crate::{
     batch::{
-        Codec, OtlpFrame, OtlpPayload, Refusal, RefusalCause, RefusalKind, RequestMetadata, Signal,
-        Tenant,
+        Codec, OtlpFrame, OtlpPayload, PeerRevision, Refusal, RefusalCause, RefusalKind,
+        RequestMetadata, Signal, Tenant,
     },
     net::grpc,
 };
@@ -24,10 +24,11 @@ pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
 
 /// The causes that the routing node acts on, each with its number in a response. The others stay on
 /// the owner: a node would otherwise withdraw from the ring because a peer is full.
-const WIRE_CAUSES: [(RefusalCause, u32); 3] = [
+const WIRE_CAUSES: [(RefusalCause, u32); 4] = [
     (RefusalCause::RingChanged, 1),
     (RefusalCause::NoPeerHandler, 2),
     (RefusalCause::OtherConfiguration, 3),
+    (RefusalCause::UnknownRevision, 4),
 ];
 
 /// The number of every cause that [`WIRE_CAUSES`] lacks.
@@ -51,6 +52,8 @@ pub struct PeerRequest {
     /// Set if the body is the frame of this OTLP shard, which may then travel compressed. The owner
     /// must validate it before use.
     pub otlp: Option<OtlpPayload>,
+    /// The revision of data that has waited in the component's queue.
+    pub revision: Option<PeerRevision>,
     /// The payload, in a format defined by the component.
     pub body: Bytes,
 }
@@ -98,6 +101,8 @@ struct WireRequest {
     ring: Option<u64>,
     #[prost(message, optional, tag = "8")]
     otlp: Option<WireOtlp>,
+    #[prost(message, optional, tag = "9")]
+    revision: Option<PeerRevision>,
     /// Replaces `tenant`. A 0.3.0 node sends the mark of a local tenant only here.
     #[prost(string, optional, tag = "15")]
     local_tenant: Option<String>,
@@ -226,6 +231,7 @@ impl PeerRequest {
             client: None,
             ring: None,
             otlp: None,
+            revision: None,
             body: Bytes::new(),
         }
     }
@@ -263,6 +269,7 @@ impl PeerRequest {
                 codec: otlp.frame().codec.as_str().to_owned(),
                 plain_length: otlp.frame().plain_length,
             }),
+            revision: self.revision,
             // prost omits an empty field.
             body: Bytes::new(),
             client: self
@@ -291,6 +298,7 @@ impl PeerRequest {
             client: wire.client.parse().ok(),
             ring: wire.ring,
             otlp: otlp.transpose()?,
+            revision: wire.revision,
             body: wire.body,
         })
     }
@@ -414,6 +422,7 @@ mod tests {
             client: Some([192, 0, 2, 1].into()),
             ring: Some(7),
             otlp: None,
+            revision: None,
             body: Bytes::from_static(body),
         }
     }

@@ -89,6 +89,12 @@ impl EndpointIdentity {
     }
 }
 
+/// The queue names that a component's endpoints last had, in their order.
+pub(super) fn recorded_destinations(wal: &wal::Wal, component: &Arc<str>) -> Vec<String> {
+    let list = EndpointHistory::load(wal, component).list;
+    list.into_iter().flatten().map(|it| it.name).collect()
+}
+
 /// The endpoints of a component.
 #[derive(Debug)]
 pub struct EndpointSet {

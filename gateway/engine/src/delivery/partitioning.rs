@@ -10,8 +10,8 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{PayloadFamily, RecordError, payload_format::PayloadFormat, record};
 use crate::batch::{
-    BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, log_times::record_timestamp,
-    otlp_series,
+    BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, copy_marks,
+    log_times::record_timestamp, otlp_series,
 };
 
 /// The partition, item count and body of a part of a request.
@@ -57,7 +57,8 @@ pub fn partition_record(
             plain_length: bytes.len() as u64,
             bytes,
         };
-        let part = record::encode(&frame, items, &stored.metadata, &context);
+        let mut part = record::encode(&frame, items, &stored.metadata, &context);
+        copy_marks(whole, &mut part);
         (partition as u32, part)
     });
     Ok(records.collect())

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::batch::{
     BatchContext, Codec, CodecError, MergeSettings, OtlpFrame, QueueLocation, RequestMetadata,
-    Signal, Tenant,
+    Signal, Tenant, copy_marks,
 };
 use crate::cluster::OrderStamp;
 
@@ -34,7 +34,8 @@ pub enum RecordError {
     NotOtlp(Signal),
 }
 
-/// The attributes stored with a body. Fields may be added, but never changed or removed.
+/// The attributes stored with a body. Fields may be added, but never changed or removed. Field 40
+/// holds the marks of [revisions](crate::batch::RevisionId).
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RecordAttributes {
     #[prost(string, tag = "1")]
@@ -210,10 +211,17 @@ pub(super) fn retag(
             to.as_str().clone_into(&mut header.value);
         }
     }
-    Ok(wal::Record {
+    Ok(with_attributes(record, &attributes))
+}
+
+/// Replaces the attributes of a record, and keeps the marks of its revisions.
+fn with_attributes(record: &wal::Record, attributes: &RecordAttributes) -> wal::Record {
+    let mut changed = wal::Record {
         attributes: attributes.encode_to_vec().into(),
         ..record.clone()
-    })
+    };
+    copy_marks(record, &mut changed);
+    changed
 }
 
 /// Stores `headers` in a record of this version, in place of those with the same names.
@@ -227,7 +235,7 @@ pub(super) fn set_headers(record: &mut wal::Record, headers: &RequestMetadata) {
         name: name.into(),
         value: value.into(),
     }));
-    record.attributes = attributes.encode_to_vec().into();
+    *record = with_attributes(record, &attributes);
 }
 
 /// Replaces the body of a record with one that is not empty.

@@ -1,6 +1,10 @@
 //! The interface between the engine and components.
 
-use std::{future::Future, net::SocketAddr, sync::Arc};
+use std::{
+    future::Future,
+    net::SocketAddr,
+    sync::{Arc, Weak},
+};
 
 use protos::StateCharge;
 use syntax::{Object, Schema, SourceFile, Value};
@@ -8,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ArgumentChange, ComponentError, ComponentPort, Health, HealthReport, HealthState, InputSignals,
-    ReloadGate, StateKind, StateList, TenantRole, UpdateResult, export::ExportPublisher,
+    QueueRevisions, ReloadGate, StateKind, StateList, TenantRole, UpdateResult,
+    export::ExportPublisher, instance_links::OutputRecorder,
 };
 use crate::{
     batch::{Batch, Consumer, Signal, Tenant, WorkingMemory},
@@ -169,6 +174,8 @@ pub struct ComponentContext {
     /// A hash of the block's module, type and body, which a change of its label leaves the same.
     pub(crate) block_hash: Option<u64>,
     pub(super) was_discovery_pending: bool,
+    /// Alive only while the instance is built.
+    pub(super) outputs: Weak<OutputRecorder>,
 }
 
 impl ComponentContext {
@@ -204,6 +211,7 @@ impl ComponentContext {
             health,
             block_hash: None,
             was_discovery_pending: false,
+            outputs: Weak::new(),
         }
     }
 
@@ -232,6 +240,7 @@ impl ComponentContext {
         port.set_consumer(consumer);
         Self {
             port: Arc::new(port),
+            outputs: Weak::new(),
             ..self.clone()
         }
     }
@@ -257,6 +266,12 @@ impl ComponentContext {
     /// removed.
     pub fn reload_state<T: std::any::Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.port.reload_state()
+    }
+
+    /// The revisions of the component's queues. It must be defined
+    /// [with a queue](super::Definition::with_queue).
+    pub fn revisions(&self) -> Arc<QueueRevisions> {
+        self.port.revisions(&self.services)
     }
 
     /// The gate of a component that is defined with

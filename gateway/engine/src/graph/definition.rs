@@ -2,15 +2,17 @@
 
 use std::{any::Any, fmt, future::Future, pin::Pin, sync::Arc};
 
-use syntax::{Decoder, Field, Object, Schema, SourceFile, Value, ast::Body};
+use syntax::{Decoder, Field, FieldKind, Object, Schema, SourceFile, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 use transport::secrets::SecretLease;
 
 use super::{
-    ArgumentChange, Component, ComponentContext, ComponentError, FetchExports, InputSignals,
-    ModuleSource, ReaderKind, TenantRole, TestRole, UpdateResult,
+    ArgumentChange, Component, ComponentContext, ComponentError, DataRole, FetchExports,
+    InputSignals, ModuleSource, ReaderKind, TenantRole, TestRole, UpdateResult,
     deferred::DeferredComponent,
     import::{self, Read},
+    instance_links::{InstanceLinks, OutputRecorder},
+    port::INPUT_TYPES,
 };
 use crate::{batch::Consumer, discovery::Target, net::ListenAddress};
 
@@ -75,6 +77,10 @@ pub struct Definition {
     pub(super) input_signals: InputSignals,
     /// Set if it reads logs from a position.
     pub(super) reader: Option<ReaderKind>,
+    /// Set if it is stateful.
+    pub(super) declared_role: Option<DataRole>,
+    /// See [`Definition::with_orphan`].
+    pub(super) orphan: Option<&'static Self>,
 }
 
 /// Defines a generally available component.
@@ -105,6 +111,8 @@ impl Definition {
             accepts_profiles: false,
             input_signals: C::INPUT_SIGNALS,
             reader: None,
+            declared_role: None,
+            orphan: None,
         }
     }
 
@@ -149,6 +157,43 @@ impl Definition {
     pub const fn reads_logs(self, kind: ReaderKind) -> Self {
         Self {
             reader: Some(kind),
+            ..self
+        }
+    }
+
+    /// Marks a component that queues its input, and forwards it under its
+    /// [revision](crate::batch::Revision).
+    #[must_use]
+    pub const fn with_queue(self) -> Self {
+        self.with_role(DataRole::Queue)
+    }
+
+    /// Like [`Self::with_queue`], for a component whose own processing is part of the revision.
+    #[must_use]
+    pub const fn with_queued_stages(self) -> Self {
+        self.with_role(DataRole::QueuedStages)
+    }
+
+    /// Marks a processor whose state must have only one instance.
+    #[must_use]
+    pub const fn with_state(self) -> Self {
+        self.with_role(DataRole::State)
+    }
+
+    const fn with_role(self, role: DataRole) -> Self {
+        Self {
+            declared_role: Some(role),
+            ..self
+        }
+    }
+
+    /// Sets the component that fills this one's queues if a stored revision names it, and it is no
+    /// longer configured. Revisions store the arguments that both have, so `orphan` should have only
+    /// those that change the queued records.
+    #[must_use]
+    pub const fn with_orphan(self, orphan: &'static Self) -> Self {
+        Self {
+            orphan: Some(orphan),
             ..self
         }
     }
@@ -205,6 +250,23 @@ impl Definition {
         has_any(exports, &["targets"]) || has_output && !has_any(exports, &["input", "receiver"])
     }
 
+    /// How it treats the data that it receives, if it has an input.
+    pub fn data_role(&self) -> Option<DataRole> {
+        let inferred = || {
+            if has_input_field((self.arguments)(), OUTPUT_DEPTH_MAX) {
+                DataRole::Processor
+            } else {
+                DataRole::Exporter
+            }
+        };
+        has_input_field((self.exports)(), 0).then(|| self.declared_role.unwrap_or_else(inferred))
+    }
+
+    /// Whether its queues still get data after it has left the configuration.
+    pub fn has_orphan(&self) -> bool {
+        self.orphan.is_some()
+    }
+
     /// Whether it discovers or relabels targets.
     pub(super) fn exports_targets(&self) -> bool {
         let exports = (self.exports)();
@@ -226,6 +288,19 @@ impl Definition {
                 .collect::<Object>(),
         )
     }
+}
+
+/// How deeply the outputs of a component can be nested in blocks. Schemas can be recursive.
+const OUTPUT_DEPTH_MAX: usize = 2;
+
+/// Whether a field holds the inputs of components.
+fn has_input_field(schema: &Schema, depth: usize) -> bool {
+    schema.fields.iter().any(|field| match field.kind {
+        FieldKind::Block { schema, .. } => depth > 0 && has_input_field(schema(), depth - 1),
+        _ => INPUT_TYPES
+            .iter()
+            .any(|name| field.type_name.contains(name)),
+    })
 }
 
 impl fmt::Debug for Definition {
@@ -291,10 +366,13 @@ impl<C: Component> ErasedArguments for DecodedArguments<C> {
     }
 
     fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError> {
-        Ok(Arc::new(BuiltComponent(Arc::new(C::build(
-            self.0.clone(),
-            ctx,
-        )?))))
+        let recorder = Arc::new(OutputRecorder::default());
+        let outputs = Arc::downgrade(&recorder);
+        let component = C::build(self.0.clone(), ComponentContext { outputs, ..ctx })?;
+        Ok(Arc::new(BuiltComponent(
+            Arc::new(component),
+            Some(recorder.finish()),
+        )))
     }
 
     fn defer(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
@@ -335,7 +413,7 @@ fn open_fetcher<C: FetchExports>(arguments: &dyn ErasedArguments, ctx: Component
     Box::pin(async move {
         let component = Arc::new(built?);
         component.fetch().await?;
-        Ok(Arc::new(BuiltComponent(component)) as Arc<dyn ComponentInstance>)
+        Ok(Arc::new(BuiltComponent(component, None)) as Arc<dyn ComponentInstance>)
     })
 }
 
@@ -374,13 +452,18 @@ pub(super) trait ComponentInstance: Send + Sync {
         Vec::new()
     }
 
+    /// What a revision needs to know about it.
+    fn links(&self) -> Option<&InstanceLinks> {
+        None
+    }
+
     /// Whether this is a placeholder for a component that cannot be built yet.
     fn is_deferred(&self) -> bool {
         false
     }
 }
 
-pub(super) struct BuiltComponent<C>(pub(super) Arc<C>);
+struct BuiltComponent<C>(Arc<C>, Option<InstanceLinks>);
 
 impl<C: Component> ComponentInstance for BuiltComponent<C> {
     fn exports(&self) -> Value {
@@ -421,6 +504,10 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn install(&self) {
         self.0.install();
+    }
+
+    fn links(&self) -> Option<&InstanceLinks> {
+        self.1.as_ref()
     }
 
     fn module_applied(&self, exports: &Value) {

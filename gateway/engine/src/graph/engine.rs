@@ -7,6 +7,7 @@ mod follow;
 mod listeners;
 mod load;
 mod readers;
+mod revisions;
 mod routes;
 mod values;
 mod variables;
@@ -26,8 +27,10 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
+pub(super) use follow::expression_scope;
 pub use listeners::BindPolicy;
 pub use load::ReloadSummary;
+pub(super) use revisions::RevisionLoader;
 pub use values::{BlockSource, ComponentValues};
 pub use view::{NodeKind, NodeView};
 
@@ -72,7 +75,7 @@ pub struct Engine {
     /// The prefix of its node IDs; empty for the main graph.
     prefix: Arc<str>,
     services: Services,
-    state: Mutex<EngineState>,
+    state: Arc<Mutex<EngineState>>,
     /// Held for a whole graph change, during which the state remains readable.
     changing: Mutex<()>,
     /// Notified when a graph change is pending that no reload triggered.
@@ -129,7 +132,7 @@ impl Engine {
             settings,
             prefix: engine_metrics.graph().clone(),
             services,
-            state: Mutex::default(),
+            state: Arc::default(),
             changing: Mutex::default(),
             changed: Notify::new(),
             leaving: TaskTracker::new(),

@@ -8,7 +8,9 @@ use super::{
     ComponentContext, ComponentPort, MetricConsumers,
     upstream::{OutputOrigin, push_link},
 };
-use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites};
+use crate::batch::{
+    Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, RevisionHop, Signal, StagedWrites,
+};
 
 /// The consumers of an output.
 #[derive(Clone, Debug, Default)]
@@ -29,20 +31,35 @@ impl Fanout {
 
     /// Attributes the output to a component.
     pub fn for_component(self, ctx: &ComponentContext) -> Self {
-        self.with_origin(ctx, None)
+        self.with_origin(ctx, "forward_to", None)
     }
 
     /// Attributes the output to a component that has one for each signal.
     pub fn for_signal_of(self, ctx: &ComponentContext, signal: Signal) -> Self {
-        self.with_origin(ctx, Some(signal))
+        self.for_output_of(ctx, signal.as_str(), signal)
     }
 
-    fn with_origin(mut self, ctx: &ComponentContext, signal: Option<Signal>) -> Self {
+    /// Attributes the output to a component that has several for this signal. Revisions store the
+    /// name, so it must never change.
+    pub fn for_output_of(self, ctx: &ComponentContext, name: &'static str, signal: Signal) -> Self {
+        self.with_origin(ctx, name, Some(signal))
+    }
+
+    fn with_origin(
+        mut self,
+        ctx: &ComponentContext,
+        name: &'static str,
+        signal: Option<Signal>,
+    ) -> Self {
+        if let Some(recorder) = ctx.outputs.upgrade() {
+            recorder.add(name, &self.ports);
+        }
         if !self.is_empty() {
             ctx.port.mark_forwarding();
         }
         let origin = Arc::new(OutputOrigin {
             port: ctx.port.clone(),
+            name,
             signal,
         });
         for port in self.ports.iter() {
@@ -75,6 +92,15 @@ impl Consumer for Fanout {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         if let Some(origin) = &self.origin {
             origin.port.publish_output(&batch);
+            if let Some(revision) = &batch.context.revision {
+                match revision.hop(origin.port.id()) {
+                    Ok(Some(hop)) if hop.outputs.is_some() => {
+                        return Box::pin(forward_as_revised(origin, hop, batch));
+                    }
+                    Ok(_) => {}
+                    Err(refusal) => return Box::pin(async { Err(refusal) }),
+                }
+            }
         }
         match &*self.ports {
             [] => {
@@ -94,6 +120,19 @@ impl Consumer for Fanout {
                     .unwrap_or_else(|| Ok(StagedWrites::nothing()))
             }),
         }
+    }
+}
+
+/// Sends a batch to the consumers that a stateful component's output had in the batch's revision.
+async fn forward_as_revised(
+    origin: &OutputOrigin,
+    hop: Arc<RevisionHop>,
+    batch: Batch,
+) -> Result<StagedWrites, Refusal> {
+    let outputs = hop.outputs.as_deref().unwrap_or_default();
+    match outputs.iter().find(|(name, _)| name == origin.name) {
+        Some((_, consumers)) => consumers.consume(batch).await,
+        None => origin.port.handle_missing_output(&batch),
     }
 }
 

@@ -1,6 +1,9 @@
 //! A graph node: a block, its evaluated exports, and its running component.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use syntax::{
     Decoder, Diagnostic, Diagnostics, Evaluator, Scope, Span, Value,
@@ -18,7 +21,7 @@ use super::{
     plan::{BlockKind, PlannedNode},
     supervise::{ComponentTask, StartState},
 };
-use crate::{net::ListenAddress, services::Services};
+use crate::{batch::PinnedProcessor, net::ListenAddress, services::Services};
 
 /// A graph node that is running or about to start.
 pub(super) struct GraphNode {
@@ -60,11 +63,19 @@ pub(super) struct NodeRuntime {
 
 impl NodeRuntime {
     /// Directs the traffic of the port to this instance.
-    fn open_input(&self) {
+    pub(super) fn open_input(&self) {
+        let processor = self.pinned_processor();
+        self.port.set_consumer(processor.map(|it| it.input));
+    }
+
+    /// The consumer of this instance.
+    pub(super) fn pinned_processor(&self) -> Option<PinnedProcessor> {
+        let instance = self.instance.consumer()?;
         let signals = self.arguments.input_signals();
-        let consumer = self.instance.consumer();
-        self.port
-            .set_consumer(consumer.map(|consumer| signals.guard(self.port.id(), consumer)));
+        Some(PinnedProcessor {
+            input: signals.guard(self.port.id(), instance.clone()),
+            instance,
+        })
     }
 }
 
@@ -115,11 +126,12 @@ impl ComponentSlot {
             gate: Arc::new(ReloadGate::new(services.shared_state())),
             block_hash: hash_block(node),
             was_discovery_pending: false,
+            outputs: Weak::new(),
         }
     }
 }
 
-fn hash_block(node: &PlannedNode) -> Option<u64> {
+pub(super) fn hash_block(node: &PlannedNode) -> Option<u64> {
     let (unlabelled, _) = node
         .id
         .rsplit_once('.')
@@ -428,9 +440,15 @@ impl GraphNode {
         }
     }
 
-    /// Removes the task, so that a successor can wait for it.
+    /// Removes the task, so that a successor can wait for it. A processor that queued data still
+    /// needs keeps running instead.
     pub(super) fn take_task(&mut self) -> Option<ComponentTask> {
-        self.work.as_mut()?.task.take()
+        let work = self.work.as_mut()?;
+        let task = work.task.take()?;
+        match work.instance.links() {
+            Some(links) => links.keep_while_leased(task),
+            None => Some(task),
+        }
     }
 
     /// Its gate, if it is a log reader.
@@ -495,6 +513,11 @@ impl GraphNode {
             task.stop(&self.planned.id, deadline).await;
         }
         self.close();
+        if let Some(work) = &self.work
+            && let Some(revisions) = work.port.existing_revisions()
+        {
+            revisions.close(&work.port).await;
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use syntax::{Capsule, CapsuleValue, Value};
 use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
-use super::{StateList, TotalFailure, upstream::UpstreamLinks};
+use super::{QueueRevisions, StateList, TotalFailure, upstream::UpstreamLinks};
 use crate::{
     batch::{
         Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, RefusalCause, Signal, StagedWrites,
@@ -63,6 +63,7 @@ pub struct ComponentPort {
     has_logged_dead_end: AtomicBool,
     pub(super) accepts_profiles: bool,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
+    revisions: OnceLock<Arc<QueueRevisions>>,
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
     /// Has one reference per [`PortHold`], plus one.
@@ -97,6 +98,7 @@ impl ComponentPort {
             has_logged_dead_end: AtomicBool::new(false),
             accepts_profiles: false,
             reload_state: OnceLock::new(),
+            revisions: OnceLock::new(),
             in_flight: Arc::default(),
             holds: Arc::default(),
             upstream: UpstreamLinks::default(),
@@ -264,6 +266,17 @@ impl ComponentPort {
         reload_state.expect("a component's reload state has one type")
     }
 
+    /// The revisions of the component's queues, created on first use.
+    pub(super) fn revisions(&self, services: &Services) -> Arc<QueueRevisions> {
+        let create = || QueueRevisions::of_component(services, &self.id);
+        self.revisions.get_or_init(create).clone()
+    }
+
+    /// The revisions of a component that has queues.
+    pub(super) fn existing_revisions(&self) -> Option<&Arc<QueueRevisions>> {
+        self.revisions.get()
+    }
+
     /// The component's reload state, if it has one of this type.
     pub fn find_reload_state<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
         self.reload_state.get()?.clone().downcast().ok()
@@ -312,6 +325,7 @@ fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
         let mut copy = batch.clone();
         copy.context.reservation = None;
         copy.context.pinned = None;
+        copy.context.revision = None;
         // An error means that the last subscriber has just left.
         let _ = subscribers.send(copy);
     }
@@ -338,8 +352,14 @@ impl Consumer for ComponentPort {
             let target = self.target.load_full();
             let pinned = batch.context.pinned.as_ref();
             let pinned = pinned.and_then(|pinned| pinned.find(&self.id)).cloned();
+            let hop = match &batch.context.revision {
+                Some(revision) => revision.hop(&self.id)?,
+                None => None,
+            };
+            let revised = hop.as_ref().and_then(|hop| hop.processor.as_ref());
+            let revised = revised.map(|processor| &processor.input);
             let running = target.as_ref().map(|target| &target.consumer);
-            let consumer = pinned.as_ref().or(running).ok_or_else(|| {
+            let consumer = pinned.as_ref().or(revised).or(running).ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
 
@@ -359,6 +379,13 @@ impl Consumer for ComponentPort {
             let mut result = consumer.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
+                // A full queue that a reload has disconnected must not block the current outputs.
+                // The data only moves within the WAL.
+                if hop.is_some_and(|hop| hop.is_detached.load(Ordering::Relaxed)) {
+                    for (queue, _) in &mut staged.appends {
+                        *queue = queue.unlimited();
+                    }
+                }
                 if let Some(target) = &target {
                     track_drops(&target.drops_everything, &self.id, staged, items);
                 }
@@ -462,6 +489,57 @@ impl FlowCounters {
     }
 }
 
+/// The type names of the values through which components receive data.
+pub(super) const INPUT_TYPES: &[&str] = &[
+    "capsule(otelcol.Consumer)",
+    "capsule(MetricsReceiver)",
+    "capsule(loki.LogsReceiver)",
+    "capsule(ProfilesReceiver)",
+];
+
+/// The input of a removed component, which a stored revision references. It fits every output.
+#[derive(Debug)]
+pub(super) struct UntypedInput(Arc<ComponentPort>);
+
+impl UntypedInput {
+    /// Exports with this input under each name that an input can have.
+    pub(super) fn exports(port: &Arc<ComponentPort>) -> Value {
+        Value::object(["input", "receiver"].map(|name| (name, Value::capsule(Self(port.clone())))))
+    }
+}
+
+impl CapsuleValue for UntypedInput {
+    fn type_name(&self) -> &'static str {
+        "input"
+    }
+
+    fn equals(&self, other: &dyn CapsuleValue) -> bool {
+        let other = other.as_any().downcast_ref::<Self>();
+        other.is_some_and(|other| Arc::ptr_eq(&self.0, &other.0))
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}
+
+/// Reads an input of the type `T`, which `wrap` creates from a port.
+///
+/// # Errors
+/// If the value has another type.
+pub fn input_from_value<T: CapsuleValue + Clone>(
+    value: &Value,
+    type_name: &'static str,
+    wrap: fn(Arc<ComponentPort>) -> T,
+) -> Result<T, syntax::ValueError> {
+    if let Value::Capsule(capsule) = value
+        && let Some(UntypedInput(port)) = capsule.downcast_ref()
+    {
+        return Ok(wrap(port.clone()));
+    }
+    syntax::value::from_capsule::<T>(value, type_name).cloned()
+}
+
 /// A port as a configuration value, such as `otelcol.exporter.otlp.default.input`.
 #[derive(Clone, Debug)]
 pub struct ConsumerHandle(pub Arc<ComponentPort>);
@@ -488,7 +566,7 @@ impl CapsuleValue for ConsumerHandle {
 
 impl syntax::FromValue for ConsumerHandle {
     fn from_value(value: &syntax::Value) -> Result<Self, syntax::ValueError> {
-        syntax::value::from_capsule::<Self>(value, "otelcol.Consumer").cloned()
+        input_from_value(value, "otelcol.Consumer", Self)
     }
 
     fn type_name() -> String {

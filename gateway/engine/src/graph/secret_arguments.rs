@@ -26,7 +26,7 @@ const ADDRESS_NAMES: [&str; 8] = [
 
 /// What the strings in a value are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ArgumentRole {
+pub(super) enum ArgumentRole {
     Plain,
     Address,
     /// Text that is not secret as a whole, such as an embedded configuration.
@@ -41,7 +41,7 @@ enum ArgumentRole {
 }
 
 impl ArgumentRole {
-    fn of(field: &Field) -> Self {
+    pub(super) fn of(field: &Field) -> Self {
         let name = field.name.as_str();
         let is_map = field.type_name.starts_with("map(");
         let without_optional = field.type_name.replace("secret or string", "");

@@ -83,6 +83,12 @@ impl ComponentTask {
         self.start.clone()
     }
 
+    /// Ends a processor's background work without reporting it, because its health may belong to a
+    /// successor by now.
+    pub(super) fn abort(self) {
+        self.done.abort();
+    }
+
     /// Stops the component, and aborts it after `deadline`.
     pub(super) async fn stop(mut self, id: &str, deadline: Duration) {
         self.stop.cancel();

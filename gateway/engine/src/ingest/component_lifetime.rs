@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    batch::{QueueKey, component_of, dead_letters_of},
+    batch::{QueueKey, component_of, dead_letters_of, revisions_name},
     cluster::BLOCK_HASH,
     delivery::{earlier_account_owner, endpoint_history_owner},
     ledger::ledger_counter_owner,
@@ -151,7 +151,10 @@ impl Services {
         let running = self.running_names();
         emptied.retain(|(name, _)| self.removed_owner(name, &running).is_some());
         let mut destinations = HashSet::new();
-        for (_, leftovers) in emptied {
+        for (name, leftovers) in emptied {
+            let wal = self.wal().clone();
+            // Only a stateful component has this queue.
+            let _ = wal::spawn_blocking(move || wal.remove_queue(&revisions_name(&name))).await;
             for counter in &leftovers.counters {
                 self.wal().remove_counter(counter, None);
             }

@@ -11,7 +11,8 @@ use super::dedup;
 use crate::{
     batch::{
         Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, QueueLocation,
-        Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
+        Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant, copy_marks,
+        unmarked_attributes,
     },
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ReloadGate, StateList, TotalFailure, track_drops},
@@ -760,10 +761,13 @@ fn combine_appends(staged: &StagedWrites, is_selected: impl Fn(&str) -> bool) ->
     {
         let same = |wal::Append { record: other, .. }: &&mut wal::Append| {
             other.payload.as_ptr_range() == record.payload.as_ptr_range()
-                && other.attributes == record.attributes
+                && unmarked_attributes(other) == unmarked_attributes(record)
         };
         match combined.iter_mut().find(same) {
-            Some(append) => append.queues.insert(queue),
+            Some(append) => {
+                append.queues.insert(queue);
+                copy_marks(record, &mut append.record);
+            }
             None => combined.push(wal::Append {
                 queues: queue.into(),
                 record: record.clone(),

@@ -547,6 +547,7 @@ impl ShardRouter {
             client: batch.context.client,
             ring: (signal == Signal::Metrics).then_some(ring),
             otlp,
+            revision: None,
             body,
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;

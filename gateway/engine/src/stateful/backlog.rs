@@ -403,7 +403,8 @@ impl InputBacklog {
         labels.record(&tenant, record.items);
         let queue = self.open(&QueueKey { signal, tenant }).await?;
         record.accepted_at = (self.now)();
-        Ok(StagedWrites::append(queue, record).with_role(&QueueRole::Backlog))
+        let staged = self.ctx.revisions().stage(context, queue, record).await?;
+        Ok(staged.with_role(&QueueRole::Backlog))
     }
 
     /// Opens a queue, which starts its worker.

@@ -210,6 +210,7 @@ impl Outbox {
                 client: None,
                 ring: None,
                 otlp: None,
+                revision: None,
                 body,
             };
             let requests = queue.start_call(now, &metadata_of).into_iter();

@@ -111,6 +111,7 @@ impl TenantRegistry {
                 client: None,
                 ring: None,
                 otlp: None,
+                revision: None,
                 body: serde_json::to_vec(&transfer)?.into(),
             };
 

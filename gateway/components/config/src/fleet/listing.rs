@@ -224,6 +224,7 @@ async fn merge_peer(
             client: None,
             ring: None,
             otlp: None,
+            revision: None,
             body: serde_json::to_vec(&first).ok()?.into(),
         };
         let response = cluster.send(peer, request).await.ok()?.message?;

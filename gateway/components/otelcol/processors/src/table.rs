@@ -1,6 +1,9 @@
 //! The registry of this crate's components.
 
-use engine::graph::{Definition, Stability, component};
+use engine::{
+    delivery::OTLP_ORPHAN,
+    graph::{Definition, Stability, component},
+};
 
 use crate::{connector, processor};
 
@@ -15,16 +18,23 @@ pub static TABLE: &[Definition] = &[
         "otelcol.connector.exceptions",
         Stability::Experimental,
     )
+    .with_queue()
+    .with_orphan(&OTLP_ORPHAN)
     .runs_in_tests(),
     component::<connector::failover::Component>("otelcol.connector.failover").runs_in_tests(),
     component::<connector::forward::Component>("otelcol.connector.forward")
         .with_profiles()
         .runs_in_tests(),
-    component::<connector::host_info::Component>("otelcol.connector.host_info").runs_in_tests(),
+    component::<connector::host_info::Component>("otelcol.connector.host_info")
+        .with_queue()
+        .with_orphan(&OTLP_ORPHAN)
+        .runs_in_tests(),
     component::<connector::routing::Component>("otelcol.connector.routing")
         .with_profiles()
         .runs_in_tests(),
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
+        .with_queue()
+        .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     Definition::component::<connector::signaltometrics::Component>(
         "otelcol.connector.signaltometrics",
@@ -32,7 +42,10 @@ pub static TABLE: &[Definition] = &[
     )
     .runs_in_tests(),
     component::<connector::spanlogs::Component>("otelcol.connector.spanlogs").runs_in_tests(),
-    component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics").runs_in_tests(),
+    component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics")
+        .with_queue()
+        .with_orphan(&OTLP_ORPHAN)
+        .runs_in_tests(),
     component::<processor::attributes::Component>("otelcol.processor.attributes").runs_in_tests(),
     component::<processor::batch::Component>("otelcol.processor.batch")
         .with_profiles()
@@ -41,11 +54,13 @@ pub static TABLE: &[Definition] = &[
         "otelcol.processor.cumulativetodelta",
         Stability::PublicPreview,
     )
+    .with_state()
     .runs_in_tests(),
     Definition::component::<processor::deltatocumulative::Component>(
         "otelcol.processor.deltatocumulative",
         Stability::Experimental,
     )
+    .with_state()
     .runs_in_tests(),
     component::<processor::discovery::Component>("otelcol.processor.discovery").runs_in_tests(),
     component::<processor::filter::Component>("otelcol.processor.filter")
@@ -57,6 +72,8 @@ pub static TABLE: &[Definition] = &[
         "otelcol.processor.interval",
         Stability::Experimental,
     )
+    .with_queue()
+    .with_orphan(&OTLP_ORPHAN)
     .runs_in_tests(),
     component::<processor::k8sattributes::Component>("otelcol.processor.k8sattributes")
         .with_profiles(),
@@ -69,6 +86,7 @@ pub static TABLE: &[Definition] = &[
         .with_profiles()
         .runs_in_tests(),
     component::<processor::metric_start_time::Component>("otelcol.processor.metric_start_time")
+        .with_state()
         .runs_in_tests(),
     component::<processor::metricstransform::Component>("otelcol.processor.metricstransform")
         .runs_in_tests(),
@@ -88,6 +106,8 @@ pub static TABLE: &[Definition] = &[
         .with_profiles(),
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),
     component::<processor::tail_sampling::Component>("otelcol.processor.tail_sampling")
+        .with_queue()
+        .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     component::<processor::tenant::Component>("otelcol.processor.tenant")
         .with_profiles()

@@ -23,6 +23,7 @@ mod backend;
 mod backlog_rules;
 mod identity;
 mod metrics;
+mod orphan;
 mod outgoing;
 
 use std::{sync::Arc, time::Duration};
@@ -49,6 +50,7 @@ use tokio_util::sync::CancellationToken;
 use super::{MetricsReceiver, ReceiverExports};
 
 pub use arguments::{Arguments, EndpointBlock, MetadataConfig, QueueConfig, WalBlock};
+pub(crate) use orphan::ORPHAN;
 
 /// How often the queue metrics are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use engine::graph::{ComponentPort, Fanout};
+use engine::graph::{ComponentPort, Fanout, input_from_value};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
 /// A component's input for log entries, as a configuration value.
@@ -46,7 +46,7 @@ impl ToValue for LogsReceiver {
 
 impl FromValue for LogsReceiver {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
-        syntax::value::from_capsule::<Self>(value, "loki.LogsReceiver").cloned()
+        input_from_value(value, "loki.LogsReceiver", Self)
     }
 
     fn type_name() -> String {

@@ -2,8 +2,8 @@
 
 use std::{any::Any, sync::Arc};
 
-use engine::graph::{ComponentPort, Fanout};
-use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
+use engine::graph::{ComponentPort, Fanout, input_from_value};
+use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError};
 
 /// A component's input for Prometheus metrics, as a configuration value.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl ToValue for MetricsReceiver {
 
 impl FromValue for MetricsReceiver {
     fn from_value(value: &Value) -> Result<Self, ValueError> {
-        from_capsule::<Self>(value, "MetricsReceiver").cloned()
+        input_from_value(value, "MetricsReceiver", Self)
     }
 
     fn type_name() -> String {

@@ -32,6 +32,7 @@ pub fn peer_request(component: &str, signal: Signal, item: u64, text: &[u8]) -> 
         client: None,
         ring: None,
         otlp: None,
+        revision: None,
         body: body.freeze(),
     }
 }

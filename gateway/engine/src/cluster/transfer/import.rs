@@ -106,6 +106,7 @@ impl PeerHandler for TransferHandler {
             };
 
             let chunk = StateChunk {
+                revision: request.revision,
                 tenant: request.tenant,
                 metadata: request.metadata,
                 body: message.state,

@@ -50,6 +50,7 @@ impl ComponentTransfer {
             client: None,
             ring: Some(ring),
             otlp: None,
+            revision: chunk.revision,
             body: message.encode_to_vec().into(),
         }
     }

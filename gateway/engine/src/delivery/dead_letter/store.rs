@@ -347,7 +347,10 @@ fn has_same_queue(letter: &DeadLetter, other: &DeadLetter) -> bool {
 }
 
 /// Finds a queue without changing its limits, or creates it.
-pub(super) async fn open_queue(wal: &wal::Wal, name: String) -> Result<wal::Queue, wal::Error> {
+pub(in crate::delivery) async fn open_queue(
+    wal: &wal::Wal,
+    name: String,
+) -> Result<wal::Queue, wal::Error> {
     if let Some(queue) = wal.find_queue(&name) {
         return Ok(queue);
     }

@@ -14,6 +14,7 @@ use crate::{
     batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
     cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     delivery::{DeadLetters, QueuedAccounts},
+    graph::QueueRevisions,
     services::{AddressDifference, Services},
 };
 
@@ -54,6 +55,9 @@ pub enum InboxError {
     /// The data would take the space that this node needs for its own.
     #[error("the WAL of the receiving node has too little free space")]
     NoSpace,
+    /// The revisions of the records cannot be stored.
+    #[error(transparent)]
+    Revision(#[from] Refusal),
     /// The queue cannot be opened.
     #[error(transparent)]
     Wal(#[from] wal::Error),
@@ -211,6 +215,7 @@ impl HandoffInbox {
         if let Some(local) = route.destination() {
             QueuedAccounts::from_bits(&chunk.accounts).pass_to(wal, &local.name)?;
         }
+        let _writes = self.import_revisions(chunk).await?;
         let inherited = inherit_records(&route, chunk, records);
         let queue = self.open_queue(route, records, &inherited).await?;
         let was_empty = queue.pending_records() == 0;
@@ -231,6 +236,18 @@ impl HandoffInbox {
             self.services.cluster().refresh_backlog_report();
         }
         Ok(committed?)
+    }
+
+    /// Stores the revisions of a chunk. The result must be held until its records are committed.
+    async fn import_revisions(&self, chunk: &HandoffChunk) -> Result<Vec<Arc<()>>, Refusal> {
+        let mut writes = Vec::new();
+        for revision in &chunk.revisions {
+            if let Some((component, _)) = QueueKey::parse(&chunk.queue) {
+                let revisions = QueueRevisions::of_component(&self.services, component);
+                writes.push(revisions.import(revision).await?);
+            }
+        }
+        Ok(writes)
     }
 
     fn route<'a>(

@@ -52,6 +52,7 @@ impl HandoffTarget for ClusterNode {
             client: None,
             ring: None,
             otlp: None,
+            revision: None,
             body: chunk,
         };
         Box::pin(async move {

@@ -24,9 +24,10 @@ use super::{
     wire::{HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, dead_letters_of, offload},
+    batch::{PeerRevision, QueueKey, QueueLocation, Signal, dead_letters_of, offload},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
+    graph::read_revision_texts,
     services::Services,
 };
 
@@ -378,6 +379,11 @@ impl<'a> HandoffSource<'a> {
         origin: u64,
     ) -> Result<(), TransferError> {
         let header = destination.header(queue.name(), origin);
+        let texts = match QueueKey::parse(queue.name()) {
+            Some((component, _)) => read_revision_texts(self.wal, component).await?,
+            None => Vec::new(),
+        };
+        let revisions: Vec<_> = texts.into_iter().map(PeerRevision::from_text).collect();
         let mut reader = queue.reader()?;
         let mut start = None;
         while !self.is_past_cutoff() {
@@ -393,6 +399,7 @@ impl<'a> HandoffSource<'a> {
             });
             let chunk = HandoffChunk {
                 records: encoded.collect(),
+                revisions: named_revisions(&entries, &revisions),
                 ..header.clone()
             };
             self.send(node, chunk.into_bytes()).await?;
@@ -511,6 +518,18 @@ async fn prepare(
             .map_err(|_| wal::Error::Closed)?;
     }
     Ok(records)
+}
+
+/// The revisions that any of the entries names.
+fn named_revisions(entries: &[wal::Entry], revisions: &[PeerRevision]) -> Vec<PeerRevision> {
+    let marks = entries
+        .iter()
+        .flat_map(|entry| PeerRevision::of_record(&entry.record));
+    let hashes: HashSet<u64> = marks.map(|mark| mark.text_hash()).collect();
+    let named = revisions
+        .iter()
+        .filter(|it| hashes.contains(&it.text_hash()));
+    named.cloned().collect()
 }
 
 /// Reads the next chunk. Its bounds do not depend on timing, so a resumed handoff repeats them.

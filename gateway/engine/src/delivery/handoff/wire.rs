@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use crate::services::AddressDigest;
+use crate::{batch::PeerRevision, services::AddressDigest};
 
 /// The name of the peer handler.
 pub(super) const HANDLER: &str = "queue-handoff";
@@ -44,6 +44,9 @@ pub(super) struct HandoffChunk {
     /// is unrelated to one of them.
     #[prost(fixed64, repeated, tag = "9")]
     pub(super) accounts: Vec<u64>,
+    /// The revisions that the records of a stateful component name. 0.3.0 neither sends nor reads them.
+    #[prost(message, repeated, tag = "14")]
+    pub(super) revisions: Vec<PeerRevision>,
     /// Replaces `queue`. A 0.3.0 node names the queues of local tenants only here.
     #[prost(string, optional, tag = "15")]
     pub(super) local_queue: Option<String>,

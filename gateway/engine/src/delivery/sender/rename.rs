@@ -49,8 +49,9 @@ impl QueueSender {
                 .take_over(twin.name().strip_prefix(BLOCK_HASH)?)
                 .await?
             {
-                // If the label is changed back, that is a rename too.
-                twin.add(hash.wrapping_neg());
+                // If the label is changed back, that is a rename too. The inverted hash still leads
+                // a stored revision from the previous label to this one.
+                twin.add((!hash).wrapping_sub(hash));
             }
         }
         Some(())

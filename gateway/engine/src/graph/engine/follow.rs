@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use syntax::{Diagnostics, Object, Value};
 
-use super::{Engine, Nodes};
+use super::{Engine, Nodes, revisions::has_full_revisions};
 use crate::boxed;
 use crate::graph::{
     Definition, Health,
@@ -107,6 +107,7 @@ impl Engine {
             .get(changed)
             .and_then(|node| node.planned.definition());
         if may_change_routes && !definition.is_some_and(|it| it.exports_targets()) {
+            self.refresh_revisions(nodes);
             self.announce_routes(nodes);
         }
     }
@@ -192,6 +193,7 @@ impl Engine {
         scope: &NodeScope,
     ) -> Result<bool, String> {
         let is_discovery_pending = nodes[index].planned.needs_pending_node(nodes);
+        let is_limited = nodes[index].takes_data() && has_full_revisions(nodes);
         let node = &mut nodes[index];
         let planned = &node.planned;
         let mut diagnostics = Diagnostics::default();
@@ -206,6 +208,8 @@ impl Engine {
         match change.map_err(|diagnostic| diagnostic.message)? {
             NodeChange::Keep => return Ok(self.record_change(node, false)),
             NodeChange::Update(update) => return Ok(node.apply_update(arguments, update)),
+            // Only a graph change can be refused, and is retried.
+            NodeChange::Replace if is_limited => return Ok(self.record_change(node, true)),
             NodeChange::Replace => {}
         }
 
@@ -254,7 +258,7 @@ impl Engine {
 }
 
 /// The scope for expressions over the running nodes.
-pub(super) fn expression_scope(
+pub(in crate::graph) fn expression_scope(
     nodes: &Nodes,
     variables: &Object,
     references: &[NodeReference],

@@ -110,6 +110,7 @@ impl Engine {
             let (prepared, fetches, warnings) = plan;
             let listeners = ListenerChanges::new(&state.nodes, &prepared, policy);
             if fetches.is_empty() && listeners == bound {
+                let revisions = self.prepare_revisions(&prepared, &state.nodes)?;
                 let pause = is_configuration.then(|| ReaderPause::begin(&state, &prepared));
                 let pause = OptionFuture::from(pause).await;
                 if is_configuration {
@@ -117,10 +118,12 @@ impl Engine {
                 }
                 sockets.commit();
                 state.files = files;
+                self.install_revisions(revisions);
                 let summary = self.swap_with_readers(&mut state, prepared, is_configuration);
                 let resumed = pause.map(|pause| pause.end(&state.nodes, &summary));
                 drop(state);
                 OptionFuture::from(resumed).await;
+                self.write_format().await;
                 return Ok(ReloadSummary {
                     warnings,
                     ..summary

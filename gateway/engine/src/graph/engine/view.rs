@@ -18,16 +18,9 @@ use crate::{
         module::{local, parent},
         node::GraphNode,
         plan::BlockKind,
+        port::INPUT_TYPES,
     },
 };
-
-/// The capsule types that receive data.
-const SINKS: &[&str] = &[
-    "capsule(otelcol.Consumer)",
-    "capsule(MetricsReceiver)",
-    "capsule(loki.LogsReceiver)",
-    "capsule(ProfilesReceiver)",
-];
 
 /// The kind of a node in the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,14 +232,14 @@ fn data_flow_edges<'a>(visible: &[(&'a GraphNode, NodeKind)]) -> HashMap<&'a str
 fn takes_data(node: &GraphNode, export: &str) -> Option<bool> {
     if let Some(definition) = node.planned.definition() {
         let field = (definition.exports)().field(export)?;
-        return Some(SINKS.contains(&field.type_name.as_str()));
+        return Some(INPUT_TYPES.contains(&field.type_name.as_str()));
     }
 
     // A custom component has no schema, only its current exports.
     let name = export.split('.').next().unwrap_or_default();
     let exports = node.exports.as_object()?;
     let is_sink = |handle: &Capsule| {
-        let kinds = SINKS
+        let kinds = INPUT_TYPES
             .iter()
             .filter_map(|sink| sink.strip_prefix("capsule("));
         let mut kinds = kinds.filter_map(|kind| kind.strip_suffix(')'));

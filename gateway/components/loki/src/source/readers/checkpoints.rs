@@ -64,6 +64,7 @@ pub(super) async fn send_to_peers(cluster: ClusterNode, component: Arc<str>, bod
         client: None,
         ring: None,
         otlp: None,
+        revision: None,
         body,
     };
     let peers = cluster.active_peers();

@@ -117,6 +117,7 @@ impl Aggregator {
             client: None,
             ring: None,
             otlp: None,
+            revision: None,
             body: me.to_owned().into(),
         };
         let cluster = self.component.ctx.services().cluster();

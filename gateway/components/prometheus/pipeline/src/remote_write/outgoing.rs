@@ -4,7 +4,7 @@
 //! same bytes, and dropped series use no space. Endpoints with the same options share the records.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use super::{
     active::ActiveSeries,
     arguments::{Arguments, EndpointBlock, MetadataConfig},
+    orphan::OrphanEndpoint,
 };
 
 /// The most metric families whose last metadata time is tracked. Above it the times are cleared, to
@@ -39,6 +40,9 @@ const FAMILIES_MAX: usize = 100_000;
 /// Each part of a split series repeats its labels. The copies may be this many times the size of the
 /// samples, so that a request with huge labels cannot exhaust memory.
 const LABEL_GROWTH_MAX: usize = 8;
+
+/// The size of a request for a removed endpoint, which is the default of `max_samples_per_send`.
+const ORPHAN_SAMPLES_MAX: u64 = 2000;
 
 /// The protobuf field numbers of a request's series, and of a series' samples and histograms.
 const SERIES_FIELD: u32 = 1;
@@ -124,13 +128,9 @@ impl EncodingOptions {
         arguments: &Arguments,
         endpoint: &EndpointBlock,
     ) -> Result<Self, ComponentError> {
-        let labels = arguments.external_labels.iter();
         let age = endpoint.queue_config.sample_age_limit;
         Ok(Self {
-            external: labels
-                .filter(|(_, value)| !value.is_empty())
-                .map(|(name, value)| (name.clone(), value.clone()))
-                .collect(),
+            external: non_empty_labels(&arguments.external_labels),
             rules: rule::compile(&endpoint.write_relabel_configs)?,
             ha_labels: HaLabels::new(&endpoint.ha_cluster_label, &endpoint.ha_replica_label),
             exemplars: endpoint.send_exemplars,
@@ -141,6 +141,35 @@ impl EncodingOptions {
             version: endpoint.protobuf_message.version(),
         })
     }
+
+    /// The options of a removed endpoint. The metadata of its metrics is not queued.
+    pub(super) fn of_orphan(
+        external_labels: &BTreeMap<String, String>,
+        endpoint: &OrphanEndpoint,
+    ) -> Self {
+        Self {
+            external: non_empty_labels(external_labels),
+            rules: RelabelRules::default(),
+            ha_labels: HaLabels::new(&endpoint.ha_cluster_label, &endpoint.ha_replica_label),
+            exemplars: endpoint.send_exemplars,
+            histograms: endpoint.send_native_histograms,
+            age_max: None,
+            items_max: ORPHAN_SAMPLES_MAX,
+            metadata: MetadataConfig {
+                max_samples_per_send: ORPHAN_SAMPLES_MAX,
+                send: false,
+                send_interval: Duration::ZERO,
+            },
+            version: Version::V1,
+        }
+    }
+}
+
+fn non_empty_labels(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
+    let labels = labels.iter().filter(|(_, value)| !value.is_empty());
+    labels
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
 }
 
 impl SeriesEncoder {

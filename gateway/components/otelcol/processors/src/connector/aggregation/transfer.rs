@@ -67,6 +67,7 @@ impl<A: SpanAggregator> MovableProcessor for SpanCounter<A> {
         for (member, spans) in counts.aggregate.take_unpaired(&new_owner) {
             for part in split_bytes(Signal::Traces, &spans.into(), StateChunk::BYTES) {
                 let chunk = StateChunk {
+                    revision: None,
                     metadata: counts.metadata.clone().unwrap_or_default(),
                     ..StateChunk::new(step.key().tenant.clone(), part.body)
                 };

@@ -307,6 +307,7 @@ impl SpanSender {
             return false;
         };
         let chunk = StateChunk {
+            revision: None,
             tenant: batch.context.tenant.clone(),
             metadata: batch.context.metadata.clone(),
             body: body.clone(),
