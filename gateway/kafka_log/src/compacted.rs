@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use kafka::{
     KafkaError, PartitionEnd, PartitionId,
     consumer::{ConsumedRecord, OffsetReader},
@@ -109,6 +110,19 @@ impl CompactedPartition<'_> {
             consumer: consumer.transpose()?,
             offsets,
         })
+    }
+
+    /// The last value of a key.
+    pub(crate) async fn read(&self, key: &str) -> Result<Option<Bytes>, KafkaError> {
+        let mut scan = self.scan(self.offsets().await?)?;
+        let mut value = None;
+        while let Some(messages) = scan.next_batch().await? {
+            let has_key = |message: &ConsumedRecord| message.key.as_deref() == Some(key.as_bytes());
+            if let Some(last) = messages.into_iter().rfind(has_key) {
+                value = last.value;
+            }
+        }
+        Ok(value)
     }
 
     pub(crate) async fn write(&self, mut messages: Vec<ProducerMessage>) -> Result<(), KafkaError> {

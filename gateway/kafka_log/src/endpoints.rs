@@ -48,6 +48,18 @@ impl RecordedEndpoint {
     }
 }
 
+/// The compacted topic that the nodes of a tier share, for a reader in `group`.
+pub(crate) fn registry_of(log: &KafkaLog, group: String) -> CompactedPartition<'_> {
+    CompactedPartition {
+        log,
+        id: PartitionId {
+            topic: log.settings.endpoints_topic().into(),
+            number: 0,
+        },
+        group,
+    }
+}
+
 /// Returns the topic of each endpoint of a component, and records the list.
 pub(crate) async fn resolve_topics(
     log: &KafkaLog,
@@ -66,14 +78,7 @@ pub(crate) async fn resolve_topics(
     };
 
     let component = component_of(&endpoints[first].name);
-    let registry = CompactedPartition {
-        log,
-        id: PartitionId {
-            topic: settings.endpoints_topic().into(),
-            number: 0,
-        },
-        group: topics[first].clone(),
-    };
+    let registry = registry_of(log, topics[first].clone());
     // The topics are listed first, because a node creates one only after it has recorded its list.
     let metadata = log.cluster.metadata().await?;
     if !metadata.topics.contains_key(&registry.id.topic)
@@ -129,16 +134,7 @@ async fn read_list(
     registry: &CompactedPartition<'_>,
     component: &str,
 ) -> Result<Option<RecordedList>, KafkaError> {
-    let mut scan = registry.scan(registry.offsets().await?)?;
-    let mut value = None;
-    while let Some(messages) = scan.next_batch().await? {
-        if let Some(last) = messages
-            .into_iter()
-            .rfind(|message| message.key.as_deref() == Some(component.as_bytes()))
-        {
-            value = last.value;
-        }
-    }
+    let value = registry.read(component).await?;
     value
         .map(RecordedList::decode)
         .transpose()

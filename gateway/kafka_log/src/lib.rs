@@ -24,6 +24,7 @@ mod order;
 mod outbox;
 mod progress;
 mod reader;
+mod revisions;
 mod settings;
 mod topic;
 mod window;

@@ -52,6 +52,8 @@ pub struct KafkaLog {
     pub(crate) unread_topics: Mutex<BTreeSet<String>>,
     /// The components that were reported as not replicated.
     pub(crate) local_components: Mutex<HashSet<String>>,
+    /// The hashes of the revisions that need not be written to Kafka again.
+    pub(crate) published_revisions: Mutex<HashSet<u64>>,
     stop: OnceLock<CancellationToken>,
 }
 
@@ -104,6 +106,7 @@ impl KafkaLog {
             endpoints_error: Mutex::default(),
             unread_topics: Mutex::default(),
             local_components: Mutex::default(),
+            published_revisions: Mutex::default(),
             stop: OnceLock::new(),
         }
     }

@@ -30,6 +30,7 @@ use crate::{
     envelope::{Envelope, EnvelopeError},
     order::{MessageTime, is_ordered},
     progress,
+    revisions::RevisionImporter,
     topic::LogTopic,
     window::{LogMessage, PartitionBatch},
 };
@@ -74,6 +75,7 @@ pub(crate) struct TopicReader {
     assigned_at: parking_lot::Mutex<Option<Instant>>,
     /// Held from selecting records until they are in the WAL, which keeps them in order.
     copying: Mutex<LeftoverCopies>,
+    revisions: RevisionImporter,
 }
 
 /// Why records cannot be copied between Kafka and the WAL.
@@ -87,6 +89,8 @@ pub(crate) enum CopyError {
     Kafka(#[from] KafkaError),
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
+    #[error(transparent)]
+    Revision(#[from] engine::batch::Refusal),
 }
 
 impl KafkaLog {
@@ -150,6 +154,7 @@ impl TopicReader {
             stop,
             assigned_at: None.into(),
             copying: Mutex::default(),
+            revisions: RevisionImporter::default(),
         }
     }
 
@@ -434,6 +439,7 @@ impl TopicReader {
         records: &[(QueueKey, wal::Record)],
         leftovers: &mut LeftoverCopies,
     ) -> Result<(), CopyError> {
+        let _writes = Box::pin(self.revisions.import(self, records)).await?;
         let mut queues = Vec::new();
         let mut appends = Vec::new();
         for (key, record) in records {

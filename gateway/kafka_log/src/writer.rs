@@ -19,7 +19,7 @@ use crate::{
     copies::CopyOrigin,
     envelope::Envelope,
     log::{family_of, is_sampler},
-    outbox,
+    outbox, revisions,
     topic::{LogTopic, TopicError, TopicLayout},
 };
 
@@ -197,6 +197,18 @@ impl KafkaLog {
         for outbox in &outboxes {
             if !outbox::wait_until_written(outbox, deadline).await {
                 return Err(unavailable(TopicError::OutboxPending));
+            }
+        }
+
+        if topic.feeds_sampler {
+            let records = group.records.iter().map(|(_, _, record)| record);
+            let unpublished = revisions::find_unpublished(self, records);
+            if !unpublished.is_empty() {
+                let publish = Box::pin(revisions::publish(self, destination, unpublished));
+                let deadline = deadline.max(Instant::now() + SOURCE_WAIT_MAX);
+                let published = timeout_at(deadline, publish).await;
+                let published = published.map_err(|_| kafka_unavailable())?;
+                published.map_err(|error| unavailable(error.into()))?;
             }
         }
 
