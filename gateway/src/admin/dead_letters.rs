@@ -35,6 +35,9 @@ pub(super) struct DeadLetterQuery {
     /// Whether to include the payloads.
     #[serde(default)]
     body: bool,
+    /// Whether a replay includes data whose processors cannot be loaded.
+    #[serde(default)]
+    confirm: bool,
 }
 
 /// Why a query does not select dead letters.
@@ -112,7 +115,7 @@ pub(super) async fn replay(
     Query(query): Query<DeadLetterQuery>,
 ) -> Response {
     match query.explicit_selection() {
-        Ok(selection) => match requeue(&app, &selection).await {
+        Ok(selection) => match requeue(&app, &selection, query.confirm).await {
             Ok((MovedTotals { letters, items }, Some(warning))) => {
                 Json(json!({ "letters": letters, "items": items, "warning": warning }))
                     .into_response()
@@ -128,15 +131,16 @@ pub(super) async fn replay(
 pub(super) async fn requeue(
     app: &App,
     selection: &DeadLetterSelection,
+    is_confirmed: bool,
 ) -> Result<(MovedTotals, Option<String>), DeadLetterError> {
-    let store = open_store(app);
+    let store = open_store(app).confirmed(is_confirmed);
     let queues = app.services().queues();
     let before = store.items();
     let moved = store.replay_waking(selection, &|| queues.rescan()).await;
     queues.rescan();
     let after = store.items();
 
-    let running = queues.destinations();
+    let running = [queues.destinations(), queues.backlogs()].concat();
     let is_running = |name: &str| {
         let mut running = running.iter();
         running.any(|other| component_of(other) == component_of(name))
@@ -178,6 +182,9 @@ fn totals_response(moved: Result<MovedTotals, DeadLetterError>) -> Response {
     match moved {
         Ok(MovedTotals { letters, items }) => {
             Json(json!({ "letters": letters, "items": items })).into_response()
+        }
+        Err(reason @ DeadLetterError::Unconfirmed { .. }) => {
+            (StatusCode::CONFLICT, format!("{reason}\n")).into_response()
         }
         Err(reason) => unavailable_response(&reason),
     }

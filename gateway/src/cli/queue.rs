@@ -127,7 +127,14 @@ pub enum LiveDeadLettersCommand {
     /// enabled or require authentication
     Show(LiveDeadLetterFilter),
     /// Requeue dead letters for their destinations
-    Replay(LiveDeadLetterFilter),
+    Replay {
+        #[command(flatten)]
+        filter: LiveDeadLetterFilter,
+        /// Also replay data with the reason `revision`, which then passes through the current
+        /// processors instead of those that it was accepted for
+        #[arg(long)]
+        yes: bool,
+    },
     /// Delete dead letters permanently
     Remove {
         #[command(flatten)]

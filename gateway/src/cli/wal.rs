@@ -110,7 +110,14 @@ pub enum DeadLettersCommand {
     /// Print dead letters with their payloads as JSON lines
     Export(DeadLetterFilter),
     /// Requeue dead letters for their destinations
-    Replay(DeadLetterFilter),
+    Replay {
+        #[command(flatten)]
+        filter: DeadLetterFilter,
+        /// Also replay data with the reason `revision`, which then passes through the current
+        /// processors instead of those that it was accepted for
+        #[arg(long)]
+        yes: bool,
+    },
     /// Delete dead letters permanently
     Remove(DeadLetterFilter),
 }

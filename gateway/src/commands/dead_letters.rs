@@ -26,7 +26,9 @@ pub(super) fn dead_letters(command: &DeadLettersCommand) -> ExitCode {
 async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandError> {
     let (DeadLettersCommand::List(options)
     | DeadLettersCommand::Export(options)
-    | DeadLettersCommand::Replay(options)
+    | DeadLettersCommand::Replay {
+        filter: options, ..
+    }
     | DeadLettersCommand::Remove(options)) = command;
     let selection = DeadLetterSelection {
         component: options.component.clone(),
@@ -37,7 +39,7 @@ async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandE
 
     let changes = matches!(
         command,
-        DeadLettersCommand::Replay(_) | DeadLettersCommand::Remove(_)
+        DeadLettersCommand::Replay { .. } | DeadLettersCommand::Remove(_)
     );
     if changes && selection == DeadLetterSelection::default() && !options.all {
         return Err(
@@ -51,9 +53,9 @@ async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandE
     let written = match command {
         DeadLettersCommand::List(_) => print_letters(letters.scan(&selection), format_line).await,
         DeadLettersCommand::Export(_) => print_letters(letters.scan(&selection), format_json).await,
-        DeadLettersCommand::Replay(_) => {
+        DeadLettersCommand::Replay { yes, .. } => {
             let _spinner = super::progress::spinner("replaying");
-            let moved = letters.replay(&selection).await?;
+            let moved = letters.confirmed(*yes).replay(&selection).await?;
             let letters = moved.letters;
             let items = moved.items;
             write_out(&format!(

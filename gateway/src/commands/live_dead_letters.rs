@@ -25,10 +25,10 @@ pub fn live_dead_letters(options: &LiveDeadLettersOptions) -> ExitCode {
 
 async fn run_command(command: &LiveDeadLettersCommand) -> Result<(), CommandError> {
     use LiveDeadLettersCommand::{List, Remove, Replay, Show};
-    let (List(filter) | Show(filter) | Replay(filter) | Remove { filter, .. }) = command;
+    let (List(filter) | Show(filter) | Replay { filter, .. } | Remove { filter, .. }) = command;
     let admin = AdminClient::new(&filter.filter.node)?.without_timeout();
     let selection = selection_query(filter);
-    if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
+    if matches!(command, Replay { .. } | Remove { .. }) && selection.is_empty() {
         return Err(
             "select dead letters with --component, --signal, --tenant, --id or --all".into(),
         );
@@ -41,8 +41,9 @@ async fn run_command(command: &LiveDeadLettersCommand) -> Result<(), CommandErro
             let print_letter = |letter| write_out(&format!("{letter}\n"));
             fetch_letters(&admin, &format!("{path}&body=true"), print_letter).await
         }
-        Replay(_) => {
-            let path = format!("/api/v0/dead-letters/replay?{selection}");
+        Replay { yes, .. } => {
+            let confirmation = if *yes { "&confirm=true" } else { "" };
+            let path = format!("/api/v0/dead-letters/replay?{selection}{confirmation}");
             write_out(&format_summary("requeued", &admin.post(&path).await?))
         }
         Remove { yes: true, .. } => {

@@ -12,7 +12,10 @@ use bytes::Bytes;
 
 use super::record::{self, RecordAttributes, StoredDeadLetter};
 use crate::{
-    batch::{CodecError, MergeSettings, OtlpFrame, QueueKey, RequestMetadata, Tenant},
+    batch::{
+        CodecError, MergeSettings, OtlpFrame, QueueKey, RequestMetadata, Tenant,
+        UNLOADABLE_REVISION,
+    },
     telemetry::redact,
 };
 
@@ -83,6 +86,11 @@ impl DeadLetter {
     /// The ID. Letters from before and after a crash can share one.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)
+    }
+
+    /// Whether a replay would send it through other processors than it was accepted for.
+    pub fn needs_confirmation(&self) -> bool {
+        self.reason == UNLOADABLE_REVISION
     }
 
     /// The number of items in `frame`.

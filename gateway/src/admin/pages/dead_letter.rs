@@ -91,6 +91,8 @@ fn describe_items(destination: &str, letter: &DeadLetter) -> Option<String> {
         .next()?
         .split_once('.')?;
     let payload = match family {
+        // These processors queue their input in formats of their own.
+        "loki" | "prometheus" if crate::batch::exporter_type(destination).is_none() => return None,
         "loki" => return Some(log_lines(&body)),
         "otelcol" if letter.key.signal == Signal::Profiles => {
             let first = protos::profiles::select(&body, |item| item < SHOWN);

@@ -218,7 +218,7 @@ pub(super) async fn replay(request: PageRequest, Query(query): Query<DeadLetterQ
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     };
-    let moved = crate::admin::dead_letters::requeue(&request.app, &selection).await;
+    let moved = crate::admin::dead_letters::requeue(&request.app, &selection, false).await;
     redirect_with_result(&request, "replayed", moved.map(|(moved, _)| moved.letters))
 }
 

@@ -23,7 +23,11 @@ pub(super) async fn replay_since(
     while let Some((destination, letter)) = scan.next_letter().await? {
         // Replaying a partly stored request would duplicate the stored items.
         let is_whole = letter.items >= letter.body_items();
-        if destination.starts_with(ID_PREFIX) && letter.refused_at >= start && is_whole {
+        if destination.starts_with(ID_PREFIX)
+            && letter.refused_at >= start
+            && is_whole
+            && !letter.needs_confirmation()
+        {
             ids_by_destination
                 .entry(destination)
                 .or_default()

@@ -69,6 +69,7 @@ pub struct DeadLetters {
     weights: TenantWeights,
     /// The running gateway, whose shared log receives replayed letters.
     services: Option<Services>,
+    is_confirmed: bool,
 }
 
 impl DeadLetterSelection {
@@ -92,6 +93,19 @@ pub enum DeadLetterError {
     /// Only one operation at a time can move a queue's dead letters.
     #[error("another operation is using these dead letters; try again in a moment")]
     Busy,
+    /// Some letters [need a confirmation](DeadLetter::needs_confirmation).
+    #[error(
+        "{letters} dead letters were not replayed, because they would pass through the current \
+         processors instead of those that they were accepted for; check that these mask the same \
+         data, and confirm with `corten dead-letters replay --yes` or confirm=true in the API \
+         ({moved} others were replayed)"
+    )]
+    Unconfirmed {
+        /// The number of letters that stay.
+        letters: u64,
+        /// The number of other letters, which were replayed.
+        moved: u64,
+    },
     /// A queue cannot be opened or read.
     #[error(transparent)]
     Wal(wal::Error),
@@ -121,6 +135,7 @@ impl DeadLetters {
             wal,
             weights: TenantWeights::default(),
             services: None,
+            is_confirmed: false,
         }
     }
 
@@ -129,6 +144,15 @@ impl DeadLetters {
         Self {
             services: Some(services.clone()),
             ..Self::new(services.wal().clone())
+        }
+    }
+
+    /// Sets whether a replay includes the letters that [need a confirmation](DeadLetter::needs_confirmation).
+    #[must_use]
+    pub fn confirmed(self, is_confirmed: bool) -> Self {
+        Self {
+            is_confirmed,
+            ..self
         }
     }
 
@@ -265,11 +289,19 @@ impl DeadLetters {
                 .map(|(_, queue)| queue.end())
                 .unwrap_or_default(),
             moved: MovedTotals::default(),
+            is_confirmed: self.is_confirmed || matches!(action, DeadLetterAction::Remove),
+            unconfirmed: 0,
         };
         for (destination, queue) in &queues {
             sweep.sweep_queue(destination, queue).await?;
         }
-        Ok(sweep.moved)
+        match sweep.unconfirmed {
+            0 => Ok(sweep.moved),
+            letters => Err(DeadLetterError::Unconfirmed {
+                letters,
+                moved: sweep.moved.letters,
+            }),
+        }
     }
 
     /// The queues that may hold selected letters, each with its destination. The queue without a

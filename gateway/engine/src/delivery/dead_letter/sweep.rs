@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     batch::{QueueKey, QueueLocation},
+    delivery::orphan::pool_of,
     services::SharedLogSlot,
 };
 
@@ -57,6 +58,10 @@ pub(super) struct LetterSweep<'a> {
     /// Later letters are left alone. They include replayed ones that were rejected again.
     pub(super) end: wal::Position,
     pub(super) moved: MovedTotals,
+    /// Whether letters that need a confirmation are moved too.
+    pub(super) is_confirmed: bool,
+    /// The number of selected letters that stay for lack of it.
+    pub(super) unconfirmed: u64,
 }
 
 type StoredLetter = (wal::Position, DeadLetter);
@@ -97,6 +102,11 @@ impl LetterSweep<'_> {
                     break;
                 }
                 match self.selection.select(&entry.record) {
+                    Some(letter) if letter.needs_confirmation() && !self.is_confirmed => {
+                        self.unconfirmed += 1;
+                        is_rewriting = true;
+                        staying.push(entry);
+                    }
                     Some(letter) if copies.insert(&letter) => {
                         selected.push((entry.position, letter))
                     }
@@ -244,7 +254,7 @@ impl LetterSweep<'_> {
         key: &QueueKey,
     ) -> Result<wal::Queue, wal::Error> {
         let queue = open_queue(self.wal, key.queue_name(destination, QueueLocation::First)).await?;
-        queue.join_pool(wal::Pool::Destination(destination.into()))?;
+        queue.join_pool(pool_of(destination))?;
         Ok(queue)
     }
 
