@@ -58,8 +58,7 @@ use std::{
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, InputSignals},
-    ingest::Intake,
-    stateful::{InputBacklog, SpanTransfer},
+    stateful::{InputBacklog, OutputPath, SpanTransfer},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use parking_lot::Mutex;
@@ -304,7 +303,6 @@ impl Component {
     ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
         let backlog = Arc::new(InputBacklog::new(ctx.clone()).with_clock(support::clock::now));
-        let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
         let is_clustered = clustering.is_none_or(|clustering| clustering.enabled)
             && ctx.services().cluster().is_clustered();
@@ -318,7 +316,7 @@ impl Component {
         });
         let drop_reason = |name: &str| format!("drop_policy: {name}");
         let common = SharedState {
-            output,
+            output: OutputPath::new(&ctx, output),
             rules: arguments.rules(conditions),
             drop_reasons: policies.names().map(drop_reason).collect(),
             meters: SamplingMetrics::new(&ctx, policies.names()),
@@ -341,7 +339,6 @@ impl Component {
                 .as_ref()
                 .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone())))),
             backlog,
-            intake,
             routing,
         };
         Ok(Self {

@@ -12,13 +12,15 @@
 use std::{
     collections::VecDeque,
     hash::{BuildHasher, RandomState},
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::trace_tracker::TraceId;
+use engine::{
+    stateful::{Journal, JournalReader},
+    trace_tracker::TraceId,
+};
 use prost::Message;
-use tokio::time::timeout;
 
 use super::{
     adaptive::RatesSnapshot,
@@ -30,10 +32,6 @@ use crate::processor::threshold::RejectionThreshold;
 
 /// Maximum number of pages kept only for the decision cache. Each costs memory in the WAL index.
 const PAGES_MAX: usize = 4096;
-
-/// How long to wait for a page before rechecking the record count, because a corrupt page never
-/// arrives.
-const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
@@ -55,30 +53,27 @@ struct JournalAttributes {
     rates: Option<RatesSnapshot>,
 }
 
-/// The journal of decisions cannot be opened, read or written.
+/// The journal of decisions cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JournalError {
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
     Commit(#[from] wal::CommitError),
-    #[error(transparent)]
-    Task(#[from] tokio::task::JoinError),
 }
 
 #[derive(Debug)]
 pub(super) struct DecisionJournal {
-    log: wal::Wal,
-    queue: wal::Queue,
+    journal: Journal,
     /// Distinguishes this journal's pages from those of an adopted WAL, whose positions are
     /// meaningless here.
     mark: u64,
-    /// Where to persist the mark. `None` once the first page is written.
+    /// Where to persist the mark. `None` once the first record is written.
     unmarked: Option<wal::PersistentCounter>,
     /// Whether the last page is from an earlier run.
     is_resumed: bool,
     /// Provides the positions of written pages.
-    reader: wal::Reader,
+    reader: JournalReader,
     pages: VecDeque<JournalPage>,
     /// The records with rates. A crash or an adopted WAL can leave several.
     rate_records: Vec<wal::Position>,
@@ -98,39 +93,25 @@ struct JournalPage {
 }
 
 impl DecisionJournal {
-    /// Opens a journal and recovers its decisions.
+    /// Reads the decisions of a journal.
     ///
     /// # Errors
     /// Fails if the WAL cannot be read.
-    pub(super) async fn open(
-        log: &wal::Wal,
-        name: String,
+    pub(super) async fn recover(
+        journal: Journal,
         keep: usize,
-    ) -> Result<(Self, RecoveredDecisions), JournalError> {
-        let opened = {
-            let log = log.clone();
-            // Creating a queue does an fsync.
-            tokio::task::spawn_blocking(move || {
-                let queue = log.queue(&name, wal::QueueLimits::default())?;
-                Ok::<_, wal::Error>((queue, log.open_counter(&name)?))
-            })
-        };
-        let opened = opened.await?;
-        let (queue, mark) = opened?;
-        queue.mark_as_state();
-
-        let reader = queue.reader()?;
+    ) -> Result<(Self, RecoveredDecisions), wal::Error> {
+        let mark = journal.open_counter("")?;
         let unmarked = Some(mark.clone()).filter(|mark| mark.get() == 0);
         let mut journal = Self {
-            log: log.clone(),
             mark: match &unmarked {
-                Some(_) => RandomState::new().hash_one(queue.name()) >> 1 | 1,
+                Some(_) => RandomState::new().hash_one(journal.queue().name()) >> 1 | 1,
                 None => mark.get(),
             },
             unmarked,
-            is_resumed: queue.pending_records() > 0,
-            queue,
-            reader,
+            is_resumed: journal.queue().pending_records() > 0,
+            reader: journal.reader()?,
+            journal,
             pages: VecDeque::new(),
             rate_records: Vec::new(),
             decisions: 0,
@@ -141,14 +122,10 @@ impl DecisionJournal {
         Ok((journal, recovered))
     }
 
-    async fn read(&mut self) -> Result<RecoveredDecisions, JournalError> {
+    async fn read(&mut self) -> Result<RecoveredDecisions, wal::Error> {
         let mut recovered = RecoveredDecisions::default();
         let mut last = wal::Position::default();
-        while ((self.pages.len() + self.rate_records.len()) as u64) < self.queue.pending_records() {
-            let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
-                continue;
-            };
-            let entry = entry?;
+        while let Some(entry) = self.reader.next().await? {
             let attributes = JournalAttributes::decode(entry.record.attributes).unwrap_or_default();
             if let Some(rates) = attributes.rates {
                 recovered.rates = rates;
@@ -199,31 +176,36 @@ impl DecisionJournal {
     ) -> Result<(), JournalError> {
         let empty = self.is_resumed.then(Default::default);
         let pages = empty.into_iter().chain([(read, decisions)]);
-        let append = |(read, decisions): (_, &[_])| wal::Append {
-            queues: (&self.queue).into(),
-            record: wal::Record {
-                payload: encode_page(self.mark, read, decisions),
-                attributes: encode_thresholds(decisions),
-                items: decisions.len() as u64,
-                accepted_at: SystemTime::now(),
-            },
+        let record = |(read, decisions): (_, &[_])| wal::Record {
+            payload: encode_page(self.mark, read, decisions),
+            attributes: encode_thresholds(decisions),
+            items: decisions.len() as u64,
+            accepted_at: SystemTime::now(),
         };
-        let mark = self
-            .unmarked
-            .iter()
-            .map(|counter| (counter.clone(), self.mark));
-        let appends = pages.clone().map(append).collect();
-        let committed = self.log.commit_counting(appends, mark.collect());
-        committed.await?;
-        self.unmarked = None;
+        let records = pages.clone().map(record).collect();
+        let positions = self.append(records).await?;
         self.is_resumed = false;
 
-        for (read, decisions) in pages {
-            let entry = self.reader.next().await;
-            let entry = entry?;
-            self.add(entry.position, read, decisions.len());
+        for (position, (read, decisions)) in positions.into_iter().zip(pages) {
+            self.add(position, read, decisions.len());
         }
         Ok(())
+    }
+
+    /// Commits records, and returns their positions.
+    async fn append(
+        &mut self,
+        records: Vec<wal::Record>,
+    ) -> Result<Vec<wal::Position>, JournalError> {
+        let mark = self.unmarked.clone().map(|counter| (counter, self.mark));
+        self.journal.commit(records, Vec::from_iter(mark)).await?;
+        self.unmarked = None;
+
+        let mut positions = Vec::new();
+        while let Some(entry) = self.reader.next().await? {
+            positions.push(entry.position);
+        }
+        Ok(positions)
     }
 
     /// Keeps the last page until the span records up to `read` are acknowledged, although it covers
@@ -243,26 +225,21 @@ impl DecisionJournal {
             thresholds: Vec::new(),
             rates: Some(rates),
         };
-        let append = wal::Append {
-            queues: (&self.queue).into(),
-            record: wal::Record {
-                payload: Bytes::new(),
-                attributes: attributes.encode_to_vec().into(),
-                items: 0,
-                accepted_at: SystemTime::now(),
-            },
+        let record = wal::Record {
+            payload: Bytes::new(),
+            attributes: attributes.encode_to_vec().into(),
+            items: 0,
+            accepted_at: SystemTime::now(),
         };
-        self.log.commit(vec![append]).await?;
-
-        let position = self.reader.next().await?.position;
+        let positions = self.append(vec![record]).await?;
         self.delete_rates();
-        self.rate_records.push(position);
+        self.rate_records = positions;
         Ok(())
     }
 
     pub(super) fn delete_rates(&mut self) {
         for position in self.rate_records.drain(..) {
-            self.queue.ack(position, wal::Outcome::Delivered);
+            self.reader.remove(position);
         }
     }
 
@@ -277,7 +254,7 @@ impl DecisionJournal {
             if is_needed || (is_wanted && self.pages.len() <= PAGES_MAX) {
                 return;
             }
-            self.queue.ack(first.position, wal::Outcome::Delivered);
+            self.reader.remove(first.position);
             self.decisions -= first.decisions;
             self.pages.pop_front();
         }
@@ -358,6 +335,11 @@ mod tests {
         wal::Position::from_sequence(sequence)
     }
 
+    async fn recover(wal: &wal::Wal) -> (DecisionJournal, RecoveredDecisions) {
+        let journal = Journal::open_named(wal, "journal/x:".to_owned()).await;
+        DecisionJournal::recover(journal.unwrap(), 2).await.unwrap()
+    }
+
     #[test]
     fn page_format_is_the_same_with_and_without_thresholds() {
         let stored = Bytes::from(
@@ -392,11 +374,7 @@ mod tests {
     async fn rates_replace_each_other_and_complete_no_page() {
         let directory = tempfile::tempdir().unwrap();
         let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let open = async || {
-            DecisionJournal::open(&wal, "journal/x:".to_owned(), 2)
-                .await
-                .unwrap()
-        };
+        let open = async || recover(&wal).await;
 
         let (mut journal, _) = open().await;
         journal.record(at(10), &[decision(1, true)]).await.unwrap();
@@ -406,7 +384,7 @@ mod tests {
         drop(journal);
 
         let (journal, recovered) = open().await;
-        assert_eq!(journal.queue.pending_records(), 2);
+        assert_eq!(journal.journal.queue().pending_records(), 2);
         assert_eq!((recovered.done, recovered.undone), (at(0), [id(1)].into()));
     }
 
@@ -415,8 +393,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
             let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
-            let (mut journal, recovered) = opened.unwrap();
+            let (mut journal, recovered) = recover(&log).await;
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
             if run_number == 0 {
                 journal
@@ -437,11 +414,7 @@ mod tests {
     async fn page_after_restart_does_not_complete_the_previous_page() {
         let directory = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let open = async || {
-            DecisionJournal::open(&log, "journal/x:".to_owned(), 2)
-                .await
-                .unwrap()
-        };
+        let open = async || recover(&log).await;
         open()
             .await
             .0
@@ -467,8 +440,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for run_number in 0..2 {
             let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-            let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
-            let (mut journal, recovered) = opened.unwrap();
+            let (mut journal, recovered) = recover(&log).await;
             if run_number == 0 {
                 journal.record(at(10), &[decision(1, true)]).await.unwrap();
                 journal.record(at(20), &[decision(2, true)]).await.unwrap();
@@ -488,8 +460,7 @@ mod tests {
     async fn trim_keeps_needed_pages_and_enough_decisions() {
         let directory = tempfile::tempdir().unwrap();
         let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
-        let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
-        let (mut journal, _) = opened.unwrap();
+        let (mut journal, _) = recover(&log).await;
         for number in 1..=6 {
             journal
                 .record(at(number * 10), &[decision(1, true)])
@@ -499,7 +470,7 @@ mod tests {
         for (first_unacknowledged, left) in [(Some(5), 6), (Some(20), 5), (Some(21), 4), (None, 2)]
         {
             journal.trim(first_unacknowledged.map(at));
-            let pending = journal.queue.pending_records();
+            let pending = journal.journal.queue().pending_records();
             assert_eq!(
                 (journal.pages.len(), pending),
                 (left, left as u64),

@@ -19,10 +19,9 @@ use std::{
 };
 
 use engine::{
-    batch::{Consumer, QueueKey},
+    batch::QueueKey,
     graph::{ComponentContext, ComponentError},
-    ingest::Intake,
-    stateful::{ExportRequest, InputBacklog, SpanTransfer},
+    stateful::{ExportRequest, InputBacklog, Journal, OutputPath, SpanTransfer},
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
 use hashbrown::HashSet;
@@ -76,9 +75,8 @@ const SKIPPED_READ_BYTES: usize = 256 << 10;
 pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
     pub(super) backlog: Arc<InputBacklog>,
-    pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
-    pub(super) output: Arc<dyn Consumer>,
+    pub(super) output: OutputPath,
     /// `None` unless the component is clustered.
     pub(super) routing: Option<Arc<SpanRouting>>,
     pub(super) transfer: Option<Arc<SpanTransfer>>,
@@ -159,13 +157,10 @@ impl SamplingWorker {
         stop: CancellationToken,
     ) -> Result<Self, ComponentError> {
         let rules = common.rules.clone();
-        let log = common.ctx.services().wal();
-        let name = key.journal_name(common.ctx.id());
         let keep = rules.sampled_max + rules.not_sampled_max;
+        let journal = Journal::open(&common.ctx, &key).await?;
         let permit = common.ctx.services().acquire_open_permit().await;
-        let (mut journal, mut recovered) = DecisionJournal::open(log, name, keep)
-            .await
-            .map_err(|error| error.to_string())?;
+        let (mut journal, mut recovered) = DecisionJournal::recover(journal, keep).await?;
         drop(permit);
 
         let rates = std::mem::take(&mut recovered.rates);

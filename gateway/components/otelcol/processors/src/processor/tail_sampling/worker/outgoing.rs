@@ -2,7 +2,7 @@
 //! after all.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -45,11 +45,10 @@ struct OutgoingRecord {
     accepted_at: SystemTime,
     metadata: RequestMetadata,
     bytes: usize,
-    /// Its shards that are neither delivered nor indexed.
-    shards: usize,
+    /// Its shards that stay on this node, and are not indexed yet.
+    unindexed: usize,
     /// Its shards that are indexed, and have spans without an outcome.
     indexed: usize,
-    handed_off: u64,
     lost: Vec<(SpanOutcome, u64)>,
 }
 
@@ -133,8 +132,9 @@ impl OutgoingSpans {
 
     /// Lowers `read` to precede all spans that are neither delivered nor indexed.
     pub(super) fn limit_position(&self, read: wal::Position) -> wal::Position {
-        let waiting = self.records.iter().find(|(_, record)| record.shards > 0);
-        waiting.map_or(read, |(sequence, _)| {
+        let local = self.local.iter().map(|shard| shard.sequence);
+        let waiting = local.chain(self.outbox.first_sending()).min();
+        waiting.map_or(read, |sequence| {
             read.min(wal::Position::from_sequence(sequence.saturating_sub(1)))
         })
     }
@@ -145,9 +145,8 @@ impl OutgoingSpans {
             accepted_at: entry.record.accepted_at,
             metadata,
             bytes: body.len(),
-            shards: 1,
+            unindexed: 0,
             indexed: 0,
-            handed_off: 0,
             lost: Vec::new(),
         };
         self.records.insert(sequence, record);
@@ -161,17 +160,16 @@ impl OutgoingSpans {
             queued_at: Instant::now(),
         };
         self.route(whole, &owners);
+        self.acknowledge_if_complete(sequence);
     }
 
     /// Replaces a shard with one for each of its owners.
     fn route(&mut self, shard: Shard, owners: &OwnershipSnapshot) {
         let Some((me, ring)) = self.routing.shared(owners) else {
-            return self.local.push_back(shard);
+            return self.keep_local(shard);
         };
 
-        let parts = split_by_owner(&shard.body, ring, |owner| owner as u64);
-        let count = parts.len();
-        for part in parts {
+        for part in split_by_owner(&shard.body, ring, |owner| owner as u64) {
             let member = &ring.members()[part.bucket as usize];
             let part = Shard {
                 sequence: shard.sequence,
@@ -181,14 +179,18 @@ impl OutgoingSpans {
                 queued_at: shard.queued_at,
             };
             if member == me {
-                self.local.push_back(part);
+                self.keep_local(part);
             } else {
                 self.outbox.push(member, part);
             }
         }
-        self.update(shard.sequence, |record| {
-            record.shards = record.shards + count - 1;
-        });
+    }
+
+    fn keep_local(&mut self, shard: Shard) {
+        if let Some(record) = self.records.get_mut(&shard.sequence) {
+            record.unindexed += 1;
+            self.local.push_back(shard);
+        }
     }
 
     /// Follows the ring, stops waiting for owners that are overdue, and starts the calls that are due.
@@ -209,7 +211,7 @@ impl OutgoingSpans {
         let expired = self.outbox.take_expired(owner_timeout);
         for shard in expired.into_iter().chain(self.outbox.take_overflow()) {
             self.routing.counters.failovers.inc_by(shard.items);
-            self.local.push_back(shard);
+            self.keep_local(shard);
         }
 
         let now = clock::now();
@@ -234,10 +236,7 @@ impl OutgoingSpans {
 
         for shard in delivered {
             outgoing.routing.counters.forwarded.inc_by(shard.items);
-            outgoing.update(shard.sequence, |record| {
-                record.shards -= 1;
-                record.handed_off += shard.items;
-            });
+            outgoing.acknowledge_if_complete(shard.sequence);
         }
         Ok(())
     }
@@ -272,7 +271,8 @@ impl OutgoingSpans {
         for (sequence, shards) in undelivered {
             // Indexed spans have no other copy than their record.
             let record = self.records.get(&sequence);
-            let Some(record) = record.filter(|it| it.handed_off > 0 && it.indexed == 0) else {
+            let is_partly_sent = self.outbox.forwarded(sequence) > 0;
+            let Some(record) = record.filter(|it| is_partly_sent && it.indexed == 0) else {
                 continue;
             };
             let spans: u64 = shards.iter().map(|shard| shard.items).sum();
@@ -295,10 +295,11 @@ impl OutgoingSpans {
                 last_refusal = Some(refusal);
                 continue;
             }
-            self.update(sequence, |record| {
-                record.shards = 0;
-                record.handed_off += spans;
-            });
+            if let Some(record) = self.records.get_mut(&sequence) {
+                record.unindexed = 0;
+                record.lost.push((SpanOutcome::HandedOff, spans));
+            }
+            self.acknowledge_if_complete(sequence);
         }
         if let Some(refusal) = last_refusal {
             let component = self.common.ctx.id();
@@ -310,7 +311,7 @@ impl OutgoingSpans {
     pub(super) fn take_local(&mut self) -> Option<LocalShard> {
         let shard = self.local.pop_front()?;
         let record = self.records.get_mut(&shard.sequence)?;
-        record.shards -= 1;
+        record.unindexed -= 1;
         record.indexed += 1;
         Some(LocalShard {
             position: wal::Position::from_sequence(shard.sequence),
@@ -322,29 +323,29 @@ impl OutgoingSpans {
 
     /// Records the outcome of a local shard. Returns false if its record is not an outgoing one.
     pub(super) fn complete(&mut self, shard: &PendingRecord) -> bool {
-        self.update(shard.position.sequence(), |record| {
-            record.indexed -= 1;
-            record.lost.extend_from_slice(&shard.lost);
-        })
-    }
-
-    /// Changes a record, and acknowledges it if that completes it. Returns whether it was found.
-    fn update(&mut self, sequence: u64, change: impl FnOnce(&mut OutgoingRecord)) -> bool {
+        let sequence = shard.position.sequence();
         let Some(record) = self.records.get_mut(&sequence) else {
             return false;
         };
-        change(record);
-        if record.shards == 0 && record.indexed == 0 {
-            if record.handed_off > 0 {
-                record
-                    .lost
-                    .push((SpanOutcome::HandedOff, record.handed_off));
-            }
-            let position = wal::Position::from_sequence(sequence);
-            self.common.acknowledge(&self.queue, position, &record.lost);
-            self.records.remove(&sequence);
-        }
+        record.indexed -= 1;
+        record.lost.extend_from_slice(&shard.lost);
+        self.acknowledge_if_complete(sequence);
         true
+    }
+
+    fn acknowledge_if_complete(&mut self, sequence: u64) {
+        let Entry::Occupied(entry) = self.records.entry(sequence) else {
+            return;
+        };
+        if entry.get().unindexed + entry.get().indexed > 0 || self.outbox.is_sending(sequence) {
+            return;
+        }
+
+        let mut lost = entry.remove().lost;
+        let forwarded = self.outbox.take_forwarded(sequence);
+        lost.extend((forwarded > 0).then_some((SpanOutcome::HandedOff, forwarded)));
+        let position = wal::Position::from_sequence(sequence);
+        self.common.acknowledge(&self.queue, position, &lost);
     }
 }
 
@@ -361,9 +362,8 @@ mod tests {
             accepted_at: at(100),
             metadata: RequestMetadata::new([("x-team".to_owned(), "a".to_owned())]),
             bytes: 0,
-            shards: 1,
+            unindexed: 0,
             indexed: 0,
-            handed_off: 0,
             lost: Vec::new(),
         };
         assert_eq!(record.metadata_at(at(101)), record.metadata);

@@ -8,10 +8,11 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, RefusalKind},
+    batch::{BatchContext, OtlpPayload, QueueKey},
     cluster::{StateChunk, StateExport},
     delivery::batch_of,
     graph::ComponentError,
+    stateful::Output,
     trace_tracker::TraceId,
 };
 use futures::{
@@ -241,78 +242,28 @@ impl SpanSender {
         let to = span_batch.to;
         let records = span_batch.records;
         let body = protos::merge(&span_batch.bodies);
+        if let SpanDestination::Members(export, members) = destination {
+            let chunk = StateChunk {
+                metadata: span_batch.context.metadata,
+                ..StateChunk::new(span_batch.context.tenant, body)
+            };
+            let is_stored = export.send(&members[to as usize], chunk).await.is_ok();
+            let end = None;
+            return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
+        }
+
         let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
             OtlpPayload::plain(Signal::Traces, span_batch.spans, body)
         } else {
             OtlpPayload::shard(Signal::Traces, span_batch.spans, body)
         };
-        let batch = |part: &OtlpPayload| Batch {
-            context: span_batch.context.clone(),
-            payload: Payload::Otlp(part.clone()),
-        };
+        let mut output = Output::new(span_batch.context, [spans.into()]);
+        let sent = self.common.output.send(&mut output, &self.stop).await;
+        sent.map_err(|_| WorkerStopped)?;
 
-        if let SpanDestination::Members(export, members) = destination {
-            let is_stored =
-                Self::send_to_member(export, &members[to as usize], &batch(&spans)).await;
-            let end = None;
-            return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
-        }
-
-        let output = &*self.common.output;
-        let mut has_waited = false;
-        let mut parts = vec![spans];
-        let mut end = None;
-        while let Some(part) = parts.pop() {
-            let Err(refusal) = self.common.intake.submit(output, batch(&part)).await else {
-                continue;
-            };
-
-            if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = part.halves()
-            {
-                parts.extend(halves.into_iter().rev());
-                continue;
-            }
-
-            let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
-                refusal.kind
-            else {
-                let component = self.common.ctx.id();
-                tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
-                end = Some(SpanOutcome::Refused(refusal.reason));
-                continue;
-            };
-
-            if !std::mem::replace(&mut has_waited, true)
-                && self
-                    .common
-                    .ctx
-                    .services()
-                    .outage_log()
-                    .admits("retry", self.queue.name())
-            {
-                let component = self.common.ctx.id();
-                tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
-            }
-            self.pause(retry_after).await?;
-            parts.push(part);
-        }
-
+        let refused = output.refused().last();
+        let end = refused.map(|(reason, _)| SpanOutcome::Refused(reason));
         Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
-    }
-
-    /// Returns whether the member has stored the spans.
-    async fn send_to_member(export: &StateExport, member: &str, batch: &Batch) -> bool {
-        let Ok(body) = batch.payload.otlp_body() else {
-            return false;
-        };
-        let chunk = StateChunk {
-            revision: None,
-            tenant: batch.context.tenant.clone(),
-            metadata: batch.context.metadata.clone(),
-            body: body.clone(),
-        };
-        export.send(member, chunk).await.is_ok()
     }
 
     async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {

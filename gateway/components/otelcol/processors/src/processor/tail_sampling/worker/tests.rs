@@ -9,10 +9,11 @@ use std::{
 
 use engine::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, MemoryBudget, OtlpPayload, Payload, Refusal,
+        Batch, BatchContext, ConsumeFuture, Consumer, MemoryBudget, OtlpPayload, Payload, Refusal,
         StagedWrites,
     },
     graph::{Component as _, ComponentError},
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
     tenancy::{NamePatterns, TenantLimits, TenantPolicy},
