@@ -1,8 +1,8 @@
 //! Lets an endpoint keep its topic when its name or URL is edited.
 //!
 //! A compacted topic holds the last list of endpoints of each component. A new list is paired with it
-//! by the rules of local queues. The result depends only on the two lists, so nodes that start
-//! together agree.
+//! by the rules of local queues. The result depends only on the two lists and on the topics' offsets,
+//! so nodes that start together agree.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,10 @@ use engine::{
     batch::component_of,
     services::{BackendAccount, SharedEndpoint},
 };
-use kafka::{ErrorCode, KafkaError, PartitionId, producer::ProducerMessage};
+use kafka::{
+    ErrorCode, KafkaError, PartitionEnd, PartitionId, cluster::ClusterMetadata,
+    producer::ProducerMessage,
+};
 use prost::Message;
 
 use crate::{KafkaLog, compacted::CompactedPartition};
@@ -38,13 +41,72 @@ struct RecordedEndpoint {
     /// See [`BackendAccount::to_bits`].
     #[prost(fixed64, tag = "5")]
     account: u64,
+    /// The other accounts whose messages may still be in the topic.
+    #[prost(message, repeated, tag = "6")]
+    earlier: Vec<EarlierAccount>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct EarlierAccount {
+    #[prost(fixed64, tag = "1")]
+    account: u64,
+    /// The end offset of each partition when the account was replaced. Empty until it is measured.
+    #[prost(int64, repeated, tag = "2")]
+    ends: Vec<i64>,
 }
 
 impl RecordedEndpoint {
     /// Whether its backlog may go to another endpoint.
     fn may_pass_to(&self, other: &Self) -> bool {
-        let [own, other] = [self.account, other.account].map(BackendAccount::from_bits);
-        !own.is_unrelated_to(other)
+        let earlier = self.earlier.iter().map(|earlier| earlier.account);
+        let mut accounts = earlier.chain([self.account]).map(BackendAccount::from_bits);
+        !accounts.any(|own| own.is_unrelated_to(BackendAccount::from_bits(other.account)))
+    }
+
+    /// Takes over the topic of the endpoint that it replaces.
+    fn succeed(&mut self, previous: Self) {
+        self.topic = previous.topic;
+        self.earlier = previous.earlier;
+        self.earlier.push(EarlierAccount {
+            account: previous.account,
+            ends: Vec::new(),
+        });
+        let own = self.account;
+        self.earlier.retain(|earlier| earlier.account != own);
+    }
+
+    /// Records where the messages of a replaced account end, and removes the accounts whose messages
+    /// have all been delivered.
+    async fn update_earlier_accounts(
+        &mut self,
+        log: &KafkaLog,
+        metadata: &ClusterMetadata,
+    ) -> Result<(), KafkaError> {
+        if self.earlier.is_empty() {
+            return Ok(());
+        }
+        let count = metadata.topics.get(&*self.topic).map_or(0, Vec::len);
+        let partition = |number| PartitionId {
+            topic: self.topic.as_str().into(),
+            number,
+        };
+        let partitions: Vec<_> = (0..count as i32).map(partition).collect();
+        if partitions.is_empty() {
+            self.earlier.clear();
+            return Ok(());
+        }
+
+        let ends = log.cluster.ends(&partitions, PartitionEnd::Latest).await?;
+        let committed = log.cluster.committed(&self.topic, &partitions).await?;
+        self.earlier.retain_mut(|earlier| {
+            if earlier.ends.is_empty() {
+                let end_of = |partition| ends.get(partition).copied().unwrap_or_default();
+                earlier.ends = partitions.iter().map(end_of).collect();
+            }
+            let mut ends = partitions.iter().zip(&earlier.ends);
+            ends.any(|(partition, end)| committed.get(partition).unwrap_or(&0) < end)
+        });
+        Ok(())
     }
 }
 
@@ -101,6 +163,7 @@ pub(crate) async fn resolve_topics(
         fingerprint: endpoints[index].fingerprint,
         topic: topics[index].clone(),
         account: endpoints[index].account.to_bits(),
+        earlier: Vec::new(),
     });
     let wanted: Vec<_> = wanted.collect();
 
@@ -114,7 +177,13 @@ pub(crate) async fn resolve_topics(
     previous
         .removed
         .retain(|endpoint| !is_configured(&endpoint.topic));
-    let list = assign_topics(previous, wanted, &existing);
+    for endpoint in previous.current.iter_mut().chain(&mut previous.removed) {
+        endpoint.update_earlier_accounts(log, &metadata).await?;
+    }
+    let mut list = assign_topics(previous, wanted, &existing);
+    for endpoint in &mut list.current {
+        endpoint.update_earlier_accounts(log, &metadata).await?;
+    }
     if recorded.as_ref() != Some(&list) {
         let message = ProducerMessage {
             key: Some(component.to_owned().into()),
@@ -197,7 +266,7 @@ fn assign_topics(
                     && other.may_pass_to(endpoint)
             });
             if let Some(found) = found {
-                endpoint.topic = old.remove(found).1.topic;
+                endpoint.succeed(old.remove(found).1);
             }
             found.is_none()
         });
@@ -227,7 +296,7 @@ fn assign_topics(
                 && other.may_pass_to(endpoint)
         });
         match found {
-            Some(found) => endpoint.topic = old.remove(found).1.topic,
+            Some(found) => endpoint.succeed(old.remove(found).1),
             None => {
                 while taken.contains(&endpoint.topic) {
                     endpoint.topic = crate::settings::with_hash(&endpoint.topic);
@@ -259,6 +328,7 @@ mod tests {
                 is_named: !key.contains(':'),
                 fingerprint: xxh64(target.as_bytes(), 0),
                 topic: key.to_owned(),
+                earlier: Vec::new(),
             }
         });
         endpoints.collect()
@@ -306,6 +376,8 @@ mod tests {
             ("a:>a@x, a:>a@y", "a:"),
             ("a:>a@x, b:>b@y", "b:"),
             ("a:>a@x, b:>b@y, a:>a@x", "a:"),
+            ("a:>a@x, b:>b@x, b:>b@y", "b:"),
+            ("a:>a@x, b:>b@x, a:>a@x, a:>a@y", "*"),
             ("name>a@x, name>b@y", "*"),
             ("name>a@x, name>b@y, name>a@x", "name"),
         ] {
