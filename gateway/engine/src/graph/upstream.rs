@@ -1,4 +1,4 @@
-//! Finds the listeners whose data reaches a component. The links are weak, so those of replaced
+//! Finds the sources whose data reaches a component. The links are weak, so those of replaced
 //! instances disappear with them.
 
 use std::{
@@ -27,6 +27,9 @@ pub(super) struct OutputOrigin {
 pub(super) struct UpstreamLinks {
     outputs: Mutex<Vec<Weak<OutputOrigin>>>,
     listeners: Mutex<Vec<Weak<SocketAddr>>>,
+    /// Each has one reference per intake of the component itself, plus one.
+    waiting_intakes: Arc<()>,
+    skipping_intakes: Arc<()>,
 }
 
 impl UpstreamLinks {
@@ -73,4 +76,34 @@ pub(super) fn find_listeners(
         }
     }
     listeners
+}
+
+impl ComponentPort {
+    /// Declares that the component is a source, until the result is dropped.
+    pub(crate) fn register_source(&self, can_wait: bool) -> Arc<()> {
+        if can_wait {
+            self.upstream.waiting_intakes.clone()
+        } else {
+            self.upstream.skipping_intakes.clone()
+        }
+    }
+
+    /// Whether sources feed the component, and all are known to be unable to wait.
+    pub(crate) fn has_only_sources_without_backpressure(self: Arc<Self>) -> bool {
+        let mut has_source = false;
+        let mut visited = HashSet::new();
+        let mut pending = vec![self];
+        while let Some(port) = pending.pop() {
+            let cannot_wait = Arc::strong_count(&port.upstream.skipping_intakes) > 1;
+            let inputs = live_links(&port.upstream.outputs);
+            let is_unknown = !cannot_wait && inputs.is_empty() && !port.takes();
+            if is_unknown || Arc::strong_count(&port.upstream.waiting_intakes) > 1 {
+                return false;
+            }
+            has_source |= cannot_wait;
+            let inputs = inputs.iter().map(|origin| origin.port.clone());
+            pending.extend(inputs.filter(|input| visited.insert(Arc::as_ptr(input))));
+        }
+        has_source
+    }
 }

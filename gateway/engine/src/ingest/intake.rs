@@ -1,6 +1,10 @@
 //! The start of every pipeline: a source submits a batch and learns when it is durable.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -15,7 +19,7 @@ use crate::{
         unmarked_attributes,
     },
     delivery::{batch_of, compress_records, is_compressible},
-    graph::{ComponentContext, ReloadGate, StateList, TotalFailure, track_drops},
+    graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
     services::Services,
     telemetry::RequestDurations,
@@ -113,6 +117,11 @@ pub struct Intake {
     /// Whether each large body has a buffer of its own.
     has_own_buffers: bool,
     backpressure: Backpressure,
+    port: Weak<ComponentPort>,
+    /// Shows later components whether this source can wait.
+    _registration: Option<Arc<()>>,
+    /// Whether it skips a full destination if the sources before the component would.
+    follows_sources: bool,
     /// Ends the wait for space in a full queue.
     stop: Option<CancellationToken>,
     /// When missed data was last logged.
@@ -131,6 +140,9 @@ impl Intake {
             counts_in_ledger: true,
             has_own_buffers: false,
             backpressure: Backpressure::Retry,
+            port: Arc::downgrade(&ctx.input()),
+            _registration: Some(ctx.input().register_source(true)),
+            follows_sources: false,
             stop: None,
             last_missed_log: Arc::default(),
         }
@@ -163,6 +175,17 @@ impl Intake {
         let backpressure = Backpressure::Transfer;
         Self {
             backpressure,
+            _registration: None,
+            ..self
+        }
+    }
+
+    /// For the output of a stateful component. If none of its sources can wait, a full destination
+    /// misses a batch, as it would without the component.
+    #[must_use]
+    pub(crate) fn following_sources(self) -> Self {
+        Self {
+            follows_sources: true,
             ..self
         }
     }
@@ -174,6 +197,7 @@ impl Intake {
         let backpressure = Backpressure::Skip;
         Self {
             backpressure,
+            _registration: self.port.upgrade().map(|port| port.register_source(false)),
             ..self
         }
     }
@@ -515,12 +539,14 @@ impl Intake {
                 // and has other destinations. A refusal would lose its data for all of them.
                 Err(wal::CommitError::QueueFull { queue })
                     if staged.may_miss(&queue, &skipped)
-                        || self.backpressure == Backpressure::Skip
+                        || !self.is_checkpoint(&queue)
                             && remaining_queues()
                                 .into_iter()
                                 .filter_map(QueueKey::parse)
+                                .filter(|(owner, _)| **owner != *self.component)
                                 .count()
-                                > 1 =>
+                                > 1
+                            && self.skips_full_queues() =>
                 {
                     skipped.push(queue);
                 }
@@ -554,9 +580,13 @@ impl Intake {
                     }
                 }
                 // The source cannot wait, so each destination that still has space gets the data.
-                Err(full) if full.is_share_full() && self.backpressure == Backpressure::Skip => {
-                    let queues = remaining_queues();
-                    let missed = self.commit_separately(&staged, &queues, counts).await;
+                Err(full) if full.is_share_full() && self.skips_full_queues() => {
+                    let (checkpoint, queues): (BTreeSet<_>, BTreeSet<_>) = remaining_queues()
+                        .into_iter()
+                        .partition(|queue| self.is_checkpoint(queue));
+                    let missed =
+                        Box::pin(self.commit_separately(&staged, &queues, checkpoint, counts))
+                            .await;
                     if missed.len() == queues.len() {
                         return Err(commit_refusal(full));
                     }
@@ -577,8 +607,13 @@ impl Intake {
                 Ok(wal::Committed::Appended) if defers_droppable => {
                     let mut queues = remaining_queues();
                     queues.retain(|queue| is_droppable(queue));
-                    for (queue, reason) in
-                        self.commit_separately(&staged, &queues, Vec::new()).await
+                    for (queue, reason) in Box::pin(self.commit_separately(
+                        &staged,
+                        &queues,
+                        BTreeSet::new(),
+                        Vec::new(),
+                    ))
+                    .await
                     {
                         self.count_missed(&staged, queue, reason);
                     }
@@ -626,20 +661,37 @@ impl Intake {
         Ok(())
     }
 
+    fn skips_full_queues(&self) -> bool {
+        let port = || self.port.upgrade().filter(|_| self.follows_sources);
+        self.backpressure == Backpressure::Skip
+            || port().is_some_and(ComponentPort::has_only_sources_without_backpressure)
+    }
+
+    /// Whether a queue has the journal or the markers that a stateful component's output needs.
+    fn is_checkpoint(&self, queue: &str) -> bool {
+        self.follows_sources
+            && QueueKey::parse(queue).is_none_or(|(owner, _)| *owner == *self.component)
+    }
+
     /// Commits the records of each queue on their own. Returns the queues that refused them, each
     /// with the reason.
     async fn commit_separately<'a>(
         &self,
         staged: &StagedWrites,
         queues: &BTreeSet<&'a str>,
+        mut checkpoint: BTreeSet<&str>,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Vec<(&'a str, &'static str)> {
         let mut missed = Vec::new();
         for &queue in queues {
-            let appends = combine_appends(staged, |name| name == queue);
+            let appends =
+                combine_appends(staged, |name| name == queue || checkpoint.contains(name));
             match self.write(None, appends, counts.clone(), false).await {
-                // The source's counts go with the first commit that succeeds.
-                Ok(_) => counts.clear(),
+                // The source's counts and checkpoint go with the first commit that succeeds.
+                Ok(_) => {
+                    counts.clear();
+                    checkpoint.clear();
+                }
                 Err(error) => missed.push((queue, commit_refusal(error).reason)),
             }
         }

@@ -114,7 +114,7 @@ impl OutputPath {
     pub fn new(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
         Self {
             ctx: ctx.clone(),
-            intake: Intake::behind_backlog(ctx),
+            intake: Intake::behind_backlog(ctx).following_sources(),
             consumer,
         }
     }
@@ -122,7 +122,7 @@ impl OutputPath {
     /// Creates the path of a connector, whose output the ledger counts as new items.
     pub fn generating(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
         Self {
-            intake: Intake::new(ctx).transferring(),
+            intake: Intake::new(ctx).transferring().following_sources(),
             ..Self::new(ctx, consumer)
         }
     }

@@ -409,7 +409,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let output = SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
+        let mut output =
+            SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
+        let mut protocols = self.arguments.listeners.iter().map(|block| &block.protocol);
+        if protocols.all(|protocol| *protocol == TransportProtocol::Udp) {
+            output = output.without_backpressure();
+        }
         let counts = SyslogMetrics::new(&self.ctx);
         let addresses = self.listen_addresses();
         let open = |address| self.ctx.listen(address);

@@ -94,6 +94,12 @@ impl LineListener {
         }
     }
 
+    /// For a UDP listener, whose senders cannot wait.
+    pub(super) fn without_backpressure(mut self) -> Self {
+        self.context.output = self.context.output.without_backpressure();
+        self
+    }
+
     /// Receives datagrams until `stop` is cancelled.
     pub(super) async fn receive(
         self: &Arc<Self>,

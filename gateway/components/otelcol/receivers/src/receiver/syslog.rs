@@ -393,7 +393,8 @@ impl graph::Component for Component {
                 let settings = arguments.settings(&udp.lines, usize::MAX, true)?;
                 let encryption = ServerTlsHandle::from(None);
                 let listener =
-                    LineListener::new(ctx, &arguments.output, encryption, settings, "IP.UDP");
+                    LineListener::new(ctx, &arguments.output, encryption, settings, "IP.UDP")
+                        .without_backpressure();
                 let socket = open(ListenAddress::Udp(udp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
