@@ -19,6 +19,7 @@ mod engine;
 mod export;
 mod fanout;
 mod gate;
+mod headers;
 mod health;
 mod import;
 mod input_signals;

@@ -118,6 +118,9 @@ impl QueueSender {
         settings: DeliverySettings,
         destination: Arc<dyn Destination>,
     ) -> Self {
+        for header in &settings.context_keys {
+            ctx.declare_header(Some(header));
+        }
         let destination = LoopGuard::wrap(destination, &ctx);
         let name: QueueName = name.into();
         let account = destination.address().account();

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use protos::StateCharge;
 use syntax::{Object, Schema, SourceFile, Value};
 use tokio_util::sync::CancellationToken;
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ArgumentChange, ComponentError, ComponentPort, Health, HealthReport, HealthState, InputSignals,
     QueueRevisions, ReloadGate, StateKind, StateList, TenantRole, UpdateResult,
-    export::ExportPublisher, instance_links::OutputRecorder,
+    export::ExportPublisher, headers::NamedHeaders, instance_links::OutputRecorder,
 };
 use crate::{
     batch::{Batch, Consumer, Signal, Tenant, WorkingMemory},
@@ -174,6 +175,7 @@ pub struct ComponentContext {
     /// A hash of the block's module, type and body, which a change of its label leaves the same.
     pub(crate) block_hash: Option<u64>,
     pub(super) was_discovery_pending: bool,
+    pub(super) named_headers: Arc<Mutex<NamedHeaders>>,
     /// Alive only while the instance is built.
     pub(super) outputs: Weak<OutputRecorder>,
 }
@@ -206,6 +208,7 @@ impl ComponentContext {
             id,
             gate: Arc::new(ReloadGate::new(services.shared_state())),
             services,
+            named_headers: port.headers.add_instance(),
             port,
             publisher,
             health,

@@ -68,6 +68,7 @@ impl Fanout {
         if signal.is_none_or(|signal| signal == Signal::Metrics) {
             push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
         }
+        ctx.port.headers.add_output(&self.ports);
         self.origin = Some(origin);
         self
     }

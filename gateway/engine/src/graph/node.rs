@@ -126,6 +126,7 @@ impl ComponentSlot {
             gate: Arc::new(ReloadGate::new(services.shared_state())),
             block_hash: hash_block(node),
             was_discovery_pending: false,
+            named_headers: self.port.headers.add_instance(),
             outputs: Weak::new(),
         }
     }

@@ -22,7 +22,9 @@ use syntax::{Capsule, CapsuleValue, Value};
 use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
-use super::{QueueRevisions, StateList, TotalFailure, upstream::UpstreamLinks};
+use super::{
+    QueueRevisions, StateList, TotalFailure, headers::HeaderLinks, upstream::UpstreamLinks,
+};
 use crate::{
     batch::{
         Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, RefusalCause, Signal, StagedWrites,
@@ -69,6 +71,7 @@ pub struct ComponentPort {
     /// Has one reference per [`PortHold`], plus one.
     holds: Arc<()>,
     pub(super) upstream: UpstreamLinks,
+    pub(super) headers: HeaderLinks,
     /// The consumers of each output that can carry metrics, for as long as the output exists.
     pub(super) downstream: Arc<OutputLinks>,
     states: StateList,
@@ -102,6 +105,7 @@ impl ComponentPort {
             in_flight: Arc::default(),
             holds: Arc::default(),
             upstream: UpstreamLinks::default(),
+            headers: HeaderLinks::default(),
             downstream: Arc::default(),
             states: states.clone(),
         }

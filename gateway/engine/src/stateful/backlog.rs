@@ -372,7 +372,7 @@ impl InputBacklog {
     ) -> Result<StagedWrites, Refusal> {
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), context)?;
-        let record = record_of(context, body, items);
+        let record = record_of(&self.stored_context(context), body, items);
         self.stage_record(signal, context, record).await
     }
 
@@ -390,6 +390,13 @@ impl InputBacklog {
         let cached = self.recent.lock().remove(stored);
         let body = cached.as_ref().unwrap_or(stored).bytes()?;
         Ok((batch.context, body))
+    }
+
+    fn stored_context(&self, context: &BatchContext) -> BatchContext {
+        BatchContext {
+            metadata: self.ctx.needed_metadata(context),
+            ..context.clone()
+        }
     }
 
     async fn stage_record(
@@ -499,7 +506,8 @@ impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let (context, otlp) = (&batch.context, batch.payload.otlp()?);
-            let record = record_of_frame(context, otlp.frame(), batch.items());
+            let record =
+                record_of_frame(&self.stored_context(context), otlp.frame(), batch.items());
             let staged = self.stage_record(batch.signal(), context, record).await?;
             self.recent.lock().add(otlp);
             Ok(staged)

@@ -3,6 +3,7 @@
 
 mod arguments;
 mod combining;
+mod headers;
 mod infer;
 
 use crate::context::{ContextLevel, EvalContext};
@@ -18,6 +19,7 @@ use crate::value::{OrderedMap, compare};
 use crate::{CompileError, EvalError, Value, math, parser};
 
 pub(crate) use combining::combines_points;
+pub use headers::metadata_keys;
 pub(crate) use infer::{belongs, infer};
 
 /// An editor call and its `where` condition.

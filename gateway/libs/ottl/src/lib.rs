@@ -37,6 +37,7 @@ mod walk;
 
 pub use captures::GroupExtractor;
 pub use clock::{now, set_clock};
+pub use compile::metadata_keys;
 pub use context::{ClientInfo, ContextLevel};
 pub use error::{CompileError, CsvError, EvalError, RegexError, TimeFormatError, TimeParseError};
 pub use functions::{

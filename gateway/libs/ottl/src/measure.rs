@@ -144,6 +144,13 @@ struct ValueError<'m> {
 }
 
 impl NumericExpressions {
+    /// The text of each condition and expression.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        let expressions = self.values.iter().chain(&self.key_lists);
+        let conditions = self.conditions.iter().map(|(text, _)| &**text);
+        conditions.chain(expressions.map(|(text, _)| &**text))
+    }
+
     /// Compiles conditions and numeric expressions for the context `level`.
     ///
     /// # Errors

@@ -125,6 +125,12 @@ impl StatementSequence {
         self.level
     }
 
+    /// The text of each statement and condition.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        let statements = self.statements.iter().map(|statement| &*statement.text);
+        statements.chain(self.conditions.iter().map(|(text, _)| &**text))
+    }
+
     /// Whether the result for a data point can depend on other points of its resource. This parses
     /// the statements again.
     pub fn combines_points(&self) -> bool {
@@ -465,6 +471,12 @@ impl ConditionFilter {
             mode,
             conditions,
         }
+    }
+
+    /// The text of each condition.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        let conditions = self.conditions.iter().flat_map(|it| &it.conditions);
+        conditions.map(|(text, _)| &**text)
     }
 
     /// Like [`StatementSequence::combines_points`].

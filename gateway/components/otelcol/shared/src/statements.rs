@@ -1,7 +1,7 @@
 //! Code shared by the components that take OpenTelemetry Transformation Language (OTTL) statements
 //! or conditions.
 
-use engine::{batch::BatchContext, relabel::search};
+use engine::{batch::BatchContext, graph::ComponentContext, relabel::search};
 use ottl::{ClientInfo, ContextLevel, EvalError, RegexError, StatementError};
 use protos::Signal;
 use regex::Regex;
@@ -109,6 +109,15 @@ pub fn locate_errors(errors: &[StatementError], lists: &[(&'static str, &[String
 pub fn join_errors(errors: &[StatementError]) -> String {
     let messages: Vec<String> = errors.iter().map(StatementError::to_string).collect();
     messages.join("; ")
+}
+
+/// Declares the request headers that these statements or expressions read.
+pub fn declare_headers<'t>(ctx: &ComponentContext, sources: impl Iterator<Item = &'t str>) {
+    // Most texts need not be parsed again.
+    let sources = sources.filter(|text| text.contains("metadata"));
+    for name in sources.flat_map(ottl::metadata_keys) {
+        ctx.declare_header(name.as_deref());
+    }
 }
 
 /// Returns the client information that statements can read.

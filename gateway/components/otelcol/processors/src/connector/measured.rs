@@ -10,7 +10,7 @@ use engine::{
 };
 use otelcol_shared::{
     ConsumerHandle, OutputBlock,
-    statements::{client_info, join_errors, report_failures},
+    statements::{client_info, declare_headers, join_errors, report_failures},
 };
 use ottl::{ContextLevel, StatementError};
 use protos::Signal;
@@ -92,14 +92,17 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
                 ..arguments.settings(*signal, &instance)?
             })
         });
-        let settings: Result<_, Vec<StatementError>> = settings.collect();
+        let settings: Result<Arc<[MeasureSettings]>, Vec<StatementError>> = settings.collect();
+        let settings = settings.map_err(|errors| join_errors(&errors))?;
+        let definitions = settings.iter().flat_map(|it| &it.definitions);
+        declare_headers(&ctx, definitions.flat_map(|it| it.measure.sources()));
         let output = arguments
             .output()
             .outputs(&ctx)
             .for_signal(Signal::Metrics)
             .clone();
         Ok(Self {
-            settings: settings.map_err(|errors| join_errors(&errors))?,
+            settings,
             output: support::tenant_admission::guard(&ctx, output).generated(),
             failures: Arc::default(),
             ctx,

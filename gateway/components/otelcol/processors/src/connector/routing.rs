@@ -98,6 +98,9 @@ impl graph::Component for Component {
                 RouteCondition::Ottl(filter) => filter.combines_points(),
                 RouteCondition::Always | RouteCondition::Header(_) => false,
             });
+        for route in &routes {
+            route.declare_headers(&ctx);
+        }
         let table = RoutingTable {
             routes,
             combines_points,

@@ -113,8 +113,12 @@ impl Processor for AttributeEditor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self::compile(&arguments)?)
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
+        let processor = Self::compile(&arguments)?;
+        for action in processor.actions.iter() {
+            action.declare_header(ctx);
+        }
+        Ok(processor)
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> Exports {

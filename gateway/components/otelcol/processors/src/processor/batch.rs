@@ -143,6 +143,9 @@ impl graph::Component for Component {
             items_max: arguments.max_size().into(),
             wait_milliseconds: u64::try_from(arguments.timeout.as_millis()).unwrap_or(u64::MAX),
         };
+        for name in &arguments.metadata_keys {
+            ctx.declare_header(Some(name));
+        }
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
             metrics: BatchMetrics::new(merging, &ctx),

@@ -35,8 +35,8 @@ use engine::{
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
     statements::{
-        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, join_errors,
-        locate_errors, pattern, report_failures,
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, declare_headers,
+        join_errors, locate_errors, pattern, report_failures,
     },
 };
 use ottl::{
@@ -332,6 +332,7 @@ impl Processor for FilterProcessor {
         let mut rules =
             FilterRules::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         rules.failures = RateLimitedLog::for_component(ctx);
+        declare_headers(ctx, rules.filters.iter().flat_map(|(_, it)| it.sources()));
         Ok(Self {
             combines_points: rules
                 .filters

@@ -104,10 +104,12 @@ impl graph::Component for Component {
         let outputs = arguments.output.outputs(&ctx);
         let overflow = Fanout::new(arguments.overflow_to.iter().map(|handle| handle.0.clone()));
         let overflow = overflow.for_signal_of(&ctx, Signal::Logs);
+        let keep = KeepCondition::new(&arguments.keep)?;
+        keep.declare_headers(&ctx);
         Ok(Self {
             budget: LineBudget::new(arguments.budget, &ctx),
             by: arguments.by,
-            keep: KeepCondition::new(&arguments.keep)?,
+            keep,
             log_outputs: BudgetOutputs::new(
                 &ctx,
                 outputs.for_signal(Signal::Logs).clone(),

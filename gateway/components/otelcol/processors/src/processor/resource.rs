@@ -71,8 +71,13 @@ impl Processor for ResourceEditor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let actions = arguments.actions.iter().map(ActionBlock::compile);
+        let actions = actions.inspect(|action| {
+            if let Ok(action) = action {
+                action.declare_header(ctx);
+            }
+        });
         Ok(Self {
             actions: actions.collect::<Result<_, _>>()?,
         })

@@ -41,8 +41,8 @@ use engine::{
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, ProfilesOutputBlock,
     statements::{
-        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, join_errors,
-        locate_errors, pattern, report_failures,
+        ErrorMode, LOGS, METRICS, PROFILES, StatementContext, TRACES, client_info, declare_headers,
+        join_errors, locate_errors, pattern, report_failures,
     },
 };
 use ottl::{ClientInfo, ContextLevel, EvalError, SharedCaches, StatementError, StatementSequence};
@@ -214,6 +214,7 @@ impl Processor for TransformProcessor {
         let mut program =
             TransformProgram::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         program.failures = RateLimitedLog::for_component(ctx);
+        declare_headers(ctx, program.groups.iter().flat_map(|(_, it)| it.sources()));
         let combines_points = program
             .statements_for(BatchSignal::Metrics)
             .any(StatementSequence::combines_points);

@@ -8,6 +8,7 @@ use std::sync::{
 use bytes::Bytes;
 use engine::{
     batch::{ConsumeFuture, MemoryBudget, OtlpPayload, Refusal, StagedWrites, Tenant},
+    graph::Fanout,
     ingest::Intake,
     services::Services,
     telemetry::LogHandle,
@@ -244,6 +245,11 @@ impl TestInstance {
 #[tokio::test]
 async fn only_durable_spans_are_counted_and_flushed_on_stop() {
     let fixture = AggregationFixture::new();
+    let exporter = ComponentContext::alone("exporter", fixture.ctx.services().clone());
+    for name in ["x-one", "x-two"] {
+        exporter.declare_header(Some(name));
+    }
+    let _link = Fanout::new([exporter.input()]).for_component(&fixture.ctx);
     let instance = fixture.instance("requests");
     // A batch that is staged but never committed.
     drop(

@@ -8,7 +8,7 @@ use engine::{
 use otelcol_shared::{
     ProfilesOutputBlock,
     output::SignalRouter,
-    statements::{ErrorMode, join_errors, pattern},
+    statements::{ErrorMode, declare_headers, join_errors, pattern},
 };
 use ottl::{ConditionFilter, ConditionSequence, ContextLevel, StatementError};
 use protos::Signal;
@@ -81,6 +81,14 @@ pub(super) struct CompiledRoute {
 }
 
 impl CompiledRoute {
+    pub(super) fn declare_headers(&self, ctx: &ComponentContext) {
+        match &self.condition {
+            RouteCondition::Always => {}
+            RouteCondition::Header(header) => ctx.declare_header(Some(&header.name)),
+            RouteCondition::Ottl(filter) => declare_headers(ctx, filter.sources()),
+        }
+    }
+
     pub(super) fn applies_to(&self, batch: &Batch) -> bool {
         let tenant = batch.context.tenant.bare_name();
         self.signal == batch.signal()

@@ -1,7 +1,7 @@
 //! The `action` block: one modification of an item's attributes.
 
 use data_encoding::HEXLOWER;
-use engine::{batch::BatchContext, relabel::search};
+use engine::{batch::BatchContext, graph::ComponentContext, relabel::search};
 use otelcol_shared::handler::attribute_key;
 use protos::{
     AttributeValue,
@@ -250,6 +250,15 @@ enum TargetType {
 }
 
 impl AttributeAction {
+    pub(crate) fn declare_header(&self, ctx: &ComponentContext) {
+        if let AttributeOperation::Insert(ValueSource::Metadata(name))
+        | AttributeOperation::Update(ValueSource::Metadata(name))
+        | AttributeOperation::Upsert(ValueSource::Metadata(name)) = &self.operation
+        {
+            ctx.declare_header(Some(name));
+        }
+    }
+
     /// Resolves the request context once for all items of a batch.
     pub(crate) fn bind(&self, context: &BatchContext) -> BoundAction<'_> {
         let (AttributeOperation::Insert(source)

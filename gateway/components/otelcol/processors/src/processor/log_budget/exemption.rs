@@ -6,7 +6,7 @@ use engine::{
     batch::BatchContext,
     graph::{ComponentContext, ComponentError},
 };
-use otelcol_shared::statements::{client_info, join_errors, pattern};
+use otelcol_shared::statements::{client_info, declare_headers, join_errors, pattern};
 use ottl::{ConditionFilter, ConditionSequence, ContextLevel, ErrorMode, EvalError};
 use protos::{LogRecord, Resource, Signal};
 use support::log_selector::LogSelector;
@@ -42,6 +42,12 @@ impl KeepCondition {
             ErrorMode::Ignore,
             conditions,
         )))
+    }
+
+    pub(super) fn declare_headers(&self, ctx: &ComponentContext) {
+        if let Self::Ottl(filter) = self {
+            declare_headers(ctx, filter.sources());
+        }
     }
 
     pub(super) fn evaluate(
