@@ -41,7 +41,7 @@ const NEARLY_FULL_DIVISOR: u64 = 8;
 pub(crate) struct PoolUsage {
     queues: u64,
     /// Bytes above the cursors, including acknowledged records that cannot be deleted yet.
-    held_bytes: u64,
+    pub(super) held_bytes: u64,
     pub(crate) pending: Counts,
 }
 

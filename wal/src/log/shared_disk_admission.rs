@@ -3,7 +3,8 @@
 //! The WAL can be far above these limits, after an upgrade or when another process fills the disk.
 //! The excess is never deleted. A commit is admitted if one of these holds for each of its queues:
 //!
-//! 1. It fits the queue's fair share of the space within the limits.
+//! 1. It fits the queue's fair share of the space within the limits. A queue of
+//!    [`Pool::Staging`] has at least its share of the guaranteed bytes, whatever other pools hold.
 //! 2. The queue holds little, and its pool's allowance for such queues has space.
 //! 3. The queue's backlog has shrunk by twice the commit's size.
 //! 4. The commit replaces as many bytes of expendable records, or of the oldest records of a
@@ -11,6 +12,7 @@
 
 use crate::error::CommitError;
 use crate::index::WalIndex;
+use crate::index::pool::Pool;
 use crate::log::group::{CommitGroup, CommitSubmission};
 use crate::log::queue::{AdmissionMode, Queue};
 use crate::log::writer::WalWriter;
@@ -146,7 +148,25 @@ impl WalIndex {
         queue.admission == AdmissionMode::Unlimited
             || free >= group.free_bytes()
             || self.fits_share(queue.id, bytes, queue.admission.is_transfer(), free, group)
+            || self.fits_staging_guarantee(queue.id, bytes, space, group)
             || self.fits_allowance(queue.id, bytes, space, group)
+    }
+
+    /// Whether a staging queue's share of the guaranteed bytes would have space if the destinations
+    /// were empty. Unlike a healthy destination, a healthy stateful component holds a lot of data.
+    fn fits_staging_guarantee(
+        &self,
+        id: u32,
+        bytes: u64,
+        space: SharedDiskSpace,
+        group: &mut CommitGroup,
+    ) -> bool {
+        if self.queue(id).and_then(|queue| queue.pool.as_ref()) != Some(&Pool::Staging) {
+            return false;
+        }
+        let staged = self.usage(group).get(&Pool::Staging).held_bytes;
+        let free = space.guaranteed_bytes().saturating_sub(staged);
+        self.fits_share(id, bytes, false, free, group)
     }
 
     /// Whether a pool's queues that hold little have space for `bytes` more. This ignores all

@@ -199,6 +199,29 @@ async fn larger_backlog_is_kept_while_healthy_queues_flow() {
 }
 
 #[tokio::test]
+async fn staging_keeps_its_half_of_the_guarantee_beside_any_backlog() {
+    for backlog in [&[][..], &["loki/a".to_owned()]] {
+        let folder = folder();
+        let wal = upgrade_with_backlog(folder.path(), backlog).await;
+        let dead = tenant(&wal, "loki", "a");
+        saturate(&wal, &dead, RECORD).await;
+        let [busy, quiet] = ["sampler/a", "sampler/b"].map(|name| {
+            let queue = wal.queue(name, QueueLimits::default()).unwrap();
+            queue.join_pool(Pool::Staging).unwrap();
+            queue
+        });
+
+        // One of two tenants gets three quarters of the half, and leaves space for the other.
+        let held = saturate(&wal, &busy, RECORD).await;
+        let share = BUDGET * 3 / 8;
+        assert!(held.abs_diff(share) <= 2 * RECORD as u64, "{held}");
+        assert!(saturate(&wal, &quiet, RECORD).await >= BUDGET / 16);
+        assert_eq!(offer(&wal, &dead, RECORD).await, Err(CommitError::LogFull));
+        assert_nothing_dropped(&wal);
+    }
+}
+
+#[tokio::test]
 async fn orphaned_queue_is_not_evicted() {
     let folder = folder();
     let wal = upgrade_with_backlog(folder.path(), &["gone/a".to_owned()]).await;
