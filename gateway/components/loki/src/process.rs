@@ -86,7 +86,6 @@ use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
 use revision::LineQueues;
 use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
-use worker::TenantWorker;
 
 /// The size of the queued lines, each with its labels, that pass through the stages together.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -429,11 +428,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.custom.keep(&self.metrics);
-        let work = |key, queue, stop| TenantWorker::new(self.clone(), key, queue).run(stop);
         let budget = self.stages.budget.as_deref().map(StreamBudget::maintain);
         tokio::select! {
             Some(never) = OptionFuture::from(budget) => match never {},
-            result = self.queues.backlog.run(stop, work) => result,
+            result = worker::run_workers(&self, stop) => result,
             never = self.queues.prune_periodically() => match never {},
         }
     }

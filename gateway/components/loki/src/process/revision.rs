@@ -128,7 +128,7 @@ impl RetainedRevision {
 
 /// The queues of a component ID and their revisions, which all its instances share.
 pub(super) struct LineQueues {
-    pub(super) backlog: InputBacklog,
+    pub(super) backlog: Arc<InputBacklog>,
     /// Oldest first.
     revisions: Mutex<Vec<RetainedRevision>>,
     added: Notify,
@@ -152,7 +152,7 @@ impl LineQueues {
             by_id.retain(|_, queues| queues.strong_count() > 0);
         }
         let queues = Arc::new(Self {
-            backlog: InputBacklog::new(ctx.clone()),
+            backlog: Arc::new(InputBacklog::new(ctx.clone())),
             revisions: Mutex::default(),
             added: Notify::new(),
         });

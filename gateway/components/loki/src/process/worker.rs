@@ -10,6 +10,7 @@
 //! stream. [`QueueProgress`] keeps a crash from repeating lines or joining them differently.
 
 use std::{
+    collections::VecDeque,
     hash::{DefaultHasher, Hash, Hasher},
     rc::Rc,
     sync::Arc,
@@ -18,16 +19,18 @@ use std::{
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
-        LokiPayload, Payload, QueueKey, Refusal, RefusalKind, RequestMetadata, Signal,
+        Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, Payload, QueueKey, Refusal,
+        RequestMetadata,
     },
-    delivery::{body_of, record_of},
+    delivery::record_of,
     graph::ComponentError,
-    ingest::Intake,
-    services::Services,
+    stateful::{
+        Checkpoint, FlushCause, Flushed, Output, OutputPath, QueuedRecord, StatefulProcessor,
+        StatefulRuntime, Step,
+    },
 };
 use support::rounds::RoundShare;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -48,33 +51,50 @@ const READ_GRACE: Duration = Duration::from_millis(50);
 /// Added to the current time at shutdown, so that every pending block is due.
 const AFTER_ALL_DEADLINES: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Processes the queued lines of one tenant.
-pub(super) struct TenantWorker {
+/// Processes a component's queued lines until `stop` is cancelled. Held lines remain in the WAL for
+/// the next instance.
+///
+/// # Errors
+/// Fails if the WAL is unreadable or has records from a newer version.
+pub(super) async fn run_workers(
+    component: &Arc<Component>,
+    stop: CancellationToken,
+) -> Result<(), ComponentError> {
+    let ctx = &component.ctx;
+    let path = OutputPath::new(ctx, Arc::new(component.stages.fanout.clone()));
+    let stages = QueuedStages {
+        component: component.clone(),
+        stop: stop.clone(),
+    };
+    let runtime = StatefulRuntime::new(ctx, stages, component.queues.backlog.clone(), path);
+    Arc::new(runtime).run(stop).await
+}
+
+struct QueuedStages {
     component: Arc<Component>,
-    intake: Intake,
-    key: QueueKey,
-    queue: wal::Queue,
+    stop: CancellationToken,
+}
+
+/// The lines of one tenant that have been read and not forwarded.
+struct TenantLines {
     joiner: LineJoiner,
     /// The metadata that all held lines share, for blocks that are flushed by their timeout.
     held_metadata: RequestMetadata,
     /// Sequence number of the next line.
     next: usize,
     progress: QueueProgress,
-    /// Number of records read but not acknowledged.
-    open: u64,
+    /// Set from the first record that is read until the output of all of them is durable.
+    input: Option<ReadInput>,
     started: Instant,
-    /// Whether the process shuts down, and no more lines are expected.
-    is_flush_due: bool,
+    last_flush: Instant,
 }
 
-struct DecodedRecord {
-    entry: wal::Entry,
-    context: BatchContext,
-    id: u64,
-    /// The ID of the marker, if the record is one.
-    marker: Option<u64>,
-    revision: u64,
-    loki: LokiPayload,
+/// Records that were read together.
+struct ReadInput {
+    share: RoundShare,
+    bytes: usize,
+    /// Those that have not passed the stages yet.
+    rounds: VecDeque<RecordBatch>,
 }
 
 /// Consecutive records with the same context and revision.
@@ -92,215 +112,212 @@ struct RecordBatch {
 struct BatchOutput {
     revision: Arc<Revision>,
     loki: LokiPayload,
-    /// The progress marker, if the round needs one.
-    appends: Vec<(wal::Queue, wal::Record)>,
-    effects: CommitEffects,
+    /// Includes the progress marker, if the round needs one.
+    checkpoint: Checkpoint,
     /// Records to acknowledge once the output is durable.
     done: Vec<wal::Position>,
 }
 
-impl TenantWorker {
-    pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
+impl StatefulProcessor for QueuedStages {
+    type State = TenantLines;
+
+    async fn restore(
+        &self,
+        key: &QueueKey,
+        queue: &wal::Queue,
+    ) -> Result<TenantLines, ComponentError> {
+        let component = &self.component;
         // Lines from before a restart get their revision now, because a reload may precede their turn.
         if queue.pending_records() > 0 && !component.queues.is_in_use() {
             component.queues.begin_write(&component.stages, None);
         }
-        Self {
-            intake: Intake::behind_backlog(&component.ctx),
-            joiner: LineJoiner::new(component.clone(), key.tenant.clone()),
-            component,
-            key,
-            queue,
+
+        let started = Instant::now();
+        let joiner = LineJoiner::new(component.clone(), key.tenant.clone());
+        let (key, queue) = (key.clone(), queue.clone());
+        let _permit = component.ctx.services().acquire_open_permit().await;
+        let progress = tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue));
+        Ok(TenantLines {
+            joiner,
             held_metadata: RequestMetadata::default(),
             next: 0,
-            progress: QueueProgress::default(),
-            open: 0,
-            started: Instant::now(),
-            is_flush_due: false,
-        }
+            progress: progress.await??,
+            input: None,
+            started,
+            last_flush: started,
+        })
     }
 
-    /// Runs until cancelled. Held lines remain in the WAL for the next worker.
-    ///
-    /// # Errors
-    /// Fails if the WAL is unreadable or has records from a newer version.
-    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), ComponentError> {
-        self.intake = self.intake.waiting_until(stop.clone());
-        let key = self.key.clone();
-        let queue = self.queue.clone();
-        let services = self.component.ctx.services().clone();
-        let restoring = async move {
-            let _permit = services.acquire_open_permit().await;
-            tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue)).await
-        };
-        let Some(restored) = stop.run_until_cancelled(restoring).await else {
-            return Ok(());
-        };
-        self.progress = restored??;
+    fn accepts_input(&self, state: &mut TenantLines, step: &mut Step) -> bool {
+        let has_capacity = |input: &ReadInput| input.bytes < input.share.bytes_max;
+        step.refusal().is_none()
+            && !step.is_stopping()
+            && state.input.as_ref().is_none_or(has_capacity)
+    }
 
-        let reader = self.queue.reader();
-        let mut reader = reader.map_err(|error| error.to_string())?;
-        loop {
-            let (entries, _share) = tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                read = self.read(&mut reader) => read?,
-            };
-            let is_idle = entries.is_empty();
-            let mut rounds = self.rounds(entries);
-            if is_idle {
-                rounds.push(RecordBatch {
-                    revision: None,
-                    context: self.context(),
-                    records: Vec::new(),
-                    arrived: Instant::now(),
-                });
+    fn ingest(
+        &self,
+        state: &mut TenantLines,
+        record: QueuedRecord,
+        _step: &mut Step,
+    ) -> Result<(), ComponentError> {
+        let QueuedRecord {
+            entry,
+            context,
+            body,
+            ..
+        } = record;
+        let input = state.input.get_or_insert_with(|| ReadInput {
+            share: self.component.rounds.begin(),
+            bytes: 0,
+            rounds: VecDeque::new(),
+        });
+        input.bytes += body.len();
+        let lines = StoredLines::read(&body)?;
+        if let Some(marker) = &lines.marker {
+            state.progress.add_marker(marker.id, entry.position);
+            return Ok(());
+        }
+
+        let Component { queues, stages, .. } = &*self.component;
+        let revision = queues.find_revision(lines.revision, entry.position, stages);
+        let loki = lines.loki();
+        for stream in loki.streams() {
+            input.bytes += stream.entries.len() * line_overhead(stream);
+        }
+
+        // Records from before a restart get a fresh timeout, because their continuation may arrive
+        // only now.
+        let age = entry.record.accepted_at.elapsed().unwrap_or_default();
+        let arrived = Instant::now().checked_sub(age);
+        let arrived = arrived.map_or(state.started, |at| at.max(state.started));
+        let record = (entry.position, identify_record(entry.position, &body), loki);
+        match input.rounds.back_mut() {
+            Some(round)
+                if (&round.context.metadata, round.context.merging)
+                    == (&context.metadata, context.merging)
+                    && round
+                        .revision
+                        .as_ref()
+                        .is_some_and(|own| own.id == revision.id) =>
+            {
+                round.records.push(record);
+                round.arrived = arrived;
             }
-            for round in rounds {
+            _ => input.rounds.push_back(RecordBatch {
+                revision: Some(revision),
+                context,
+                records: vec![record],
+                arrived,
+            }),
+        }
+        Ok(())
+    }
+
+    fn next_deadline(&self, state: &TenantLines) -> Option<Instant> {
+        if state.input.is_some() {
+            return Some(Instant::now());
+        }
+        Some(state.joiner.soonest()?.max(state.last_flush + READ_GRACE))
+    }
+
+    fn flush(
+        &self,
+        state: &mut TenantLines,
+        cause: FlushCause,
+        step: &mut Step,
+    ) -> Result<Flushed, ComponentError> {
+        if cause == FlushCause::Stop {
+            return Ok(Flushed::All);
+        }
+        let now = Instant::now();
+        state.last_flush = now;
+
+        if let Some(input) = &mut state.input {
+            if let Some(round) = input.rounds.pop_front() {
                 // The WAL returns records in arrival order.
-                let known = if is_idle && self.is_flush_due {
-                    Instant::now() + AFTER_ALL_DEADLINES
-                } else if is_idle || self.is_caught_up() {
-                    Instant::now()
+                let known = if step.is_caught_up() {
+                    now
                 } else {
                     round.arrived
                 };
-                let context = round.context.clone();
-                self.held_metadata = if self.joiner.soonest().is_none() {
-                    context.metadata.clone()
-                } else {
-                    self.held_metadata.in_common(&context.metadata)
-                };
-
-                let outputs = self.process(round, known);
-                for output in outputs {
-                    if !self.forward(context.clone(), output, &stop).await {
-                        return Ok(());
-                    }
-                }
+                self.forward(state, round, known, step);
+                return Ok(Flushed::Part);
             }
-            for position in self.progress.take_obsolete_markers() {
-                self.settle(position);
-            }
-        }
-    }
-
-    fn context(&self) -> BatchContext {
-        BatchContext {
-            tenant: self.key.tenant.clone(),
-            metadata: self.held_metadata.clone(),
-            ..BatchContext::default()
-        }
-    }
-
-    /// Whether every queued record has been read.
-    fn is_caught_up(&self) -> bool {
-        self.queue.pending_records() <= self.open
-    }
-
-    /// Reads the next records. Returns none if a block becomes due first, or shutdown begins.
-    async fn read(
-        &mut self,
-        reader: &mut wal::Reader,
-    ) -> Result<(Vec<DecodedRecord>, Option<RoundShare>), ComponentError> {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        let mut share: Option<RoundShare> = None;
-        while share.as_ref().is_none_or(|share| bytes < share.bytes_max) {
-            let entry = match reader.try_next()? {
-                Some(entry) => entry,
-                None if !entries.is_empty() => break,
-                None => match self.joiner.soonest() {
-                    None => reader.next().await?,
-                    Some(due) => {
-                        let until = due.max(Instant::now() + READ_GRACE);
-                        tokio::select! {
-                            biased;
-                            entry = reader.next() => entry?,
-                            () = sleep_until(until) => break,
-                            () = input_ended(self.component.ctx.services()) => {
-                                self.is_flush_due = true;
-                                break;
-                            }
-                        }
-                    }
+            state.input = None;
+        } else if step.is_caught_up() {
+            let round = RecordBatch {
+                revision: None,
+                context: BatchContext {
+                    tenant: step.key().tenant.clone(),
+                    metadata: state.held_metadata.clone(),
+                    ..BatchContext::default()
                 },
+                records: Vec::new(),
+                arrived: now,
             };
+            let known = match cause {
+                FlushCause::Drain => now + AFTER_ALL_DEADLINES,
+                _ => now,
+            };
+            self.forward(state, round, known, step);
+        }
 
-            share.get_or_insert_with(|| self.component.rounds.begin());
-            let (context, body) = body_of(&self.key, &entry.record)?;
-            let lines = StoredLines::read(&body)?;
-            let id = identify_record(entry.position, &body);
-            let marker = lines.marker.as_ref().map(|marker| marker.id);
-            let revision = lines.revision;
-            let loki = lines.loki();
-            bytes += body.len();
-            for stream in loki.streams() {
-                bytes += stream.entries.len() * line_overhead(stream);
-            }
-            entries.push(DecodedRecord {
-                entry,
-                context,
-                id,
-                marker,
-                revision,
-                loki,
+        for position in state.progress.take_obsolete_markers() {
+            step.ack(position, 0, &[]);
+        }
+        Ok(Flushed::All)
+    }
+
+    /// File sources read the rest of their records at shutdown.
+    async fn sources_stopped(&self) {
+        support::files::sources_stopped(self.component.ctx.services()).await;
+    }
+}
+
+impl QueuedStages {
+    /// Emits the outputs of a round, and acknowledges the records that they complete.
+    fn forward(
+        &self,
+        state: &mut TenantLines,
+        round: RecordBatch,
+        known: Instant,
+        step: &mut Step,
+    ) {
+        let context = round.context.clone();
+        state.held_metadata = if state.joiner.soonest().is_none() {
+            context.metadata.clone()
+        } else {
+            state.held_metadata.in_common(&context.metadata)
+        };
+
+        for batch in state.process(round, known, step.queue()) {
+            let context = BatchContext {
+                pinned: Some(batch.revision.pinned.clone()),
+                ..context.clone()
+            };
+            let outputs = Arc::new(RevisionOutputs {
+                revision: batch.revision,
+                component: self.component.clone(),
+                stop: self.stop.clone(),
             });
-        }
-
-        self.open += entries.len() as u64;
-        Ok((entries, share))
-    }
-
-    /// Groups the records that have lines into rounds.
-    fn rounds(&mut self, entries: Vec<DecodedRecord>) -> Vec<RecordBatch> {
-        let mut rounds: Vec<RecordBatch> = Vec::new();
-        for DecodedRecord {
-            entry,
-            context,
-            id,
-            marker,
-            revision,
-            loki,
-        } in entries
-        {
-            if let Some(marker) = marker {
-                self.progress.add_marker(marker, entry.position);
-                continue;
-            }
-
-            // Records from before a restart get a fresh timeout, because their continuation may
-            // arrive only now.
-            let age = entry.record.accepted_at.elapsed().unwrap_or_default();
-            let arrived = Instant::now().checked_sub(age);
-            let arrived = arrived.map_or(self.started, |at| at.max(self.started));
-            let Component { queues, stages, .. } = &*self.component;
-            let revision = queues.find_revision(revision, entry.position, stages);
-            let record = (entry.position, id, loki);
-            match rounds.last_mut() {
-                Some(round)
-                    if (&round.context.metadata, round.context.merging)
-                        == (&context.metadata, context.merging)
-                        && round
-                            .revision
-                            .as_ref()
-                            .is_some_and(|own| own.id == revision.id) =>
-                {
-                    round.records.push(record);
-                    round.arrived = arrived;
-                }
-                _ => rounds.push(RecordBatch {
-                    revision: Some(revision),
-                    context,
-                    records: vec![record],
-                    arrived,
-                }),
+            let output = Output::new(context, [Payload::Loki(batch.loki)]);
+            step.emit(output.with_checkpoint(batch.checkpoint).through(outputs));
+            for position in batch.done {
+                step.ack(position, 0, &[]);
             }
         }
-        rounds
     }
+}
 
+impl TenantLines {
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
-    fn process(&mut self, round: RecordBatch, known: Instant) -> Vec<BatchOutput> {
+    fn process(
+        &mut self,
+        round: RecordBatch,
+        known: Instant,
+        queue: &wal::Queue,
+    ) -> Vec<BatchOutput> {
         let sets = Rc::default();
         let mut lines = Vec::new();
         let mut records = Vec::new();
@@ -357,125 +374,20 @@ impl TenantWorker {
             let mut appends = Vec::new();
             if !marker.records.is_empty() {
                 let record = record_of(&round.context, stored::write_marker(marker), 0);
-                appends.push((self.queue.unlimited(), record));
+                appends.push((queue.unlimited(), record));
             }
             batches.push(BatchOutput {
                 revision: output.revision,
                 loki: output.loki,
-                appends,
-                effects: output.effects,
+                checkpoint: Checkpoint {
+                    appends,
+                    counters: Vec::new(),
+                    effects: output.effects,
+                },
                 done,
             });
         }
         batches
-    }
-
-    /// Forwards the output, retrying until it is durable, and then acknowledges the input records.
-    /// Returns false if cancelled first.
-    async fn forward(
-        &mut self,
-        mut context: BatchContext,
-        outcome: BatchOutput,
-        stop: &CancellationToken,
-    ) -> bool {
-        let BatchOutput {
-            revision,
-            loki,
-            appends,
-            effects,
-            done,
-        } = outcome;
-        let no_lines = || Payload::Loki(LokiPayload::new(Vec::new()));
-        let mut parts = vec![Payload::Loki(loki)];
-        context.pinned = Some(revision.pinned.clone());
-        let mut with_progress = CommitEffectsConsumer {
-            consumer: RevisionOutputs {
-                revision,
-                component: self.component.clone(),
-                stop: stop.clone(),
-            },
-            appends,
-            effects,
-        };
-
-        while let Some(part) = parts.pop() {
-            let lines = part.items();
-            if lines == 0 && with_progress.appends.is_empty() && with_progress.effects.is_empty() {
-                break;
-            }
-            // The marker goes with the last part, so that a crash cannot skip the others.
-            let consumer: &dyn Consumer = if parts.is_empty() {
-                &with_progress
-            } else {
-                &with_progress.consumer
-            };
-            let refusal = match self.submit(consumer, &context, &part, stop).await {
-                Ok(()) => continue,
-                Err(refusal) if refusal.is_retryable() => return false,
-                Err(refusal) => refusal,
-            };
-            if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = part.halves(engine::batch::MetricUnit::Point)
-            {
-                parts.extend(halves.into_iter().rev());
-                continue;
-            }
-
-            let component = self.component.ctx.id();
-            tracing::error!(%component, lines, "dropping lines after a permanent error: {refusal}");
-            with_progress.effects.dropped(
-                component,
-                Signal::Logs,
-                &context.tenant,
-                refusal.reason,
-                lines,
-            );
-            // If the marker alone is refused, the round can only be repeated after a restart.
-            if parts.is_empty() && lines > 0 {
-                parts.push(no_lines());
-            }
-        }
-
-        done.into_iter().for_each(|position| self.settle(position));
-        true
-    }
-
-    /// Submits lines until they are durable. A retryable refusal is returned only after `stop`.
-    async fn submit(
-        &self,
-        consumer: &dyn Consumer,
-        context: &BatchContext,
-        payload: &Payload,
-        stop: &CancellationToken,
-    ) -> Result<(), Refusal> {
-        let mut has_waited = false;
-        loop {
-            let batch = Batch {
-                context: context.clone(),
-                payload: payload.clone(),
-            };
-            let Err(refusal) = self.intake.submit(consumer, batch).await else {
-                return Ok(());
-            };
-            let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
-                refusal.kind
-            else {
-                return Err(refusal);
-            };
-
-            if !std::mem::replace(&mut has_waited, true) {
-                let component = self.component.ctx.id();
-                tracing::debug!(%component, "lines remain queued in the WAL: {refusal}");
-            }
-            stop.run_until_cancelled(sleep(retry_after))
-                .await
-                .ok_or(refusal)?;
-        }
-    }
-
-    fn settle(&mut self, position: wal::Position) {
-        self.queue.ack(position, wal::Outcome::Delivered);
-        self.open -= 1;
     }
 }
 
@@ -513,11 +425,4 @@ impl Consumer for RevisionOutputs {
             Ok(staged)
         })
     }
-}
-
-/// Completes at shutdown, once file sources have read the rest of their records.
-async fn input_ended(services: &Services) {
-    services.shutdown().draining().await;
-    support::files::sources_stopped(services).await;
-    services.shutdown().flush_due().await;
 }
