@@ -20,7 +20,7 @@ mod worker;
 pub use backlog::InputBacklog;
 pub use journal::{Journal, JournalReader};
 pub use outbox::{CALL_INTERVAL, Outbox, Shard};
-pub use output::{Checkpoint, Output, OutputPath};
+pub use output::{Checkpoint, Output, OutputPath, output_unit};
 pub use processor::{FlushCause, Flushed, QueuedRecord, StatefulProcessor, Step};
 pub use runtime::{StatefulRuntime, TenantStates};
 pub use transfer::{ExportRequest, MovableProcessor, SpanTransfer};

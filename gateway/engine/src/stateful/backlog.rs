@@ -393,6 +393,10 @@ impl InputBacklog {
     }
 
     fn stored_context(&self, context: &BatchContext) -> BatchContext {
+        // An earlier queue has selected the headers for its revision.
+        if context.revision.is_some() {
+            return context.clone();
+        }
         BatchContext {
             metadata: self.ctx.needed_metadata(context),
             ..context.clone()

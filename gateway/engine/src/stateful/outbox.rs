@@ -19,9 +19,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use self::member_queue::MemberQueue;
+use self::member_queue::{MemberQueue, ShardRequest};
 use crate::{
-    batch::{QueueKey, RequestMetadata, Signal},
+    batch::{QueueKey, RequestMetadata, Revision, Signal},
     cluster::{PeerError, PeerRequest},
     graph::ComponentContext,
     services::Services,
@@ -49,6 +49,8 @@ pub struct Shard {
     pub body: Bytes,
     /// When it first entered the outbox.
     pub queued_at: Instant,
+    /// The revision under which its record was queued.
+    pub revision: Option<Arc<Revision>>,
 }
 
 /// The shards of one tenant. Metrics reach each member in order.
@@ -202,7 +204,7 @@ impl Outbox {
             if !queue.is_due(now, is_urgent) {
                 continue;
             }
-            let request = |(metadata, body): (RequestMetadata, Bytes)| PeerRequest {
+            let request = |(metadata, revision, body): ShardRequest| PeerRequest {
                 component: self.component.to_string(),
                 signal: self.key.signal,
                 tenant: self.key.tenant.clone(),
@@ -210,7 +212,7 @@ impl Outbox {
                 client: None,
                 ring: None,
                 otlp: None,
-                revision: None,
+                revision: revision.and_then(|revision| revision.to_peer()),
                 body,
             };
             let requests = queue.start_call(now, &metadata_of).into_iter();

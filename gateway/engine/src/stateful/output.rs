@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
-        OtlpPayload, Payload, QueueKey, Refusal, RefusalKind, Signal,
+        MetricUnit, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind, Signal,
     },
     boxed,
     graph::{ComponentContext, MetricConsumers},
@@ -152,6 +152,8 @@ impl OutputPath {
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
         let intake = self.intake.clone().waiting_until(stop.clone());
+        let current = || self.ctx.revisions().current();
+        output.context.revision.get_or_insert_with(current);
         while let Some(checkpoint) = output.next_checkpoint() {
             let Err(refusal) = self.submit(&intake, output, checkpoint).await else {
                 output.advance();
@@ -164,7 +166,9 @@ impl OutputPath {
             };
 
             let is_too_large = refusal.kind == RefusalKind::TooLarge;
-            if is_too_large && let Some(halves) = self.halve(&part) {
+            if is_too_large
+                && let Some(halves) = part.halves(output_unit(&self.ctx, &output.context))
+            {
                 for half in halves.into_iter().rev() {
                     output.parts.push_front(half);
                 }
@@ -206,10 +210,6 @@ impl OutputPath {
         submitted.await.map(drop)
     }
 
-    fn halve(&self, part: &Payload) -> Option<Vec<Payload>> {
-        part.halves(MetricConsumers::of_component(&self.ctx).unit())
-    }
-
     fn log_retry(&self, output: &mut Output, refusal: &Refusal) {
         let (component, signal) = (self.ctx.id(), output.signal);
         let tenant = output.context.tenant.clone();
@@ -229,6 +229,13 @@ impl Consumer for SharedConsumer {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         self.0.consume(batch)
     }
+}
+
+/// The data points that a component must keep together in an output with this context.
+pub fn output_unit(ctx: &ComponentContext, context: &BatchContext) -> MetricUnit {
+    let current = MetricConsumers::of_component(ctx).unit();
+    let revision = context.revision.as_ref();
+    revision.map_or(current, |revision| revision.metric_unit().max(current))
 }
 
 /// The time until a refused output is submitted again.

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{InputBacklog, Outbox, Output, OutputPath, output::retry_delay};
 use crate::{
-    batch::{BatchContext, QueueKey, Refusal, Signal},
+    batch::{BatchContext, QueueKey, Refusal, Revision, Signal},
     cluster::OwnershipLease,
     graph::{ComponentContext, ComponentError},
     services::Services,
@@ -90,8 +90,10 @@ pub trait StatefulProcessor: Send + Sync + 'static {
 pub struct QueuedRecord {
     /// The record as it is stored.
     pub entry: wal::Entry,
-    /// The context with which it was queued.
+    /// The context with which it was queued, including the revision.
     pub context: BatchContext,
+    /// The processors that must finish it. An output must not mix the data of two revisions.
+    pub revision: Arc<Revision>,
     /// The uncompressed body.
     pub body: Bytes,
 }

@@ -21,7 +21,7 @@ use super::{StatefulProcessor, StatefulRuntime, Step};
 use crate::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, QueueKey, Refusal},
     cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer, TransferError},
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, QueueRevisions},
     ingest::Intake,
 };
 
@@ -140,6 +140,7 @@ pub struct SpanTransfer {
     /// Stores the spans from other nodes.
     backlog: Arc<dyn Consumer>,
     intake: Intake,
+    revisions: Arc<QueueRevisions>,
     workers: Mutex<Vec<mpsc::Sender<ExportRequest>>>,
     rebalancing_until: Mutex<Instant>,
 }
@@ -161,6 +162,7 @@ impl SpanTransfer {
                 cluster: cluster.clone(),
                 backlog,
                 intake: Intake::behind_backlog(ctx),
+                revisions: ctx.revisions(),
                 workers: Mutex::default(),
                 rebalancing_until: Mutex::new(Instant::now()),
             })
@@ -250,6 +252,7 @@ impl KeyedState for SpanTransfer {
             let context = BatchContext {
                 tenant: chunk.tenant,
                 metadata: chunk.metadata,
+                revision: self.revisions.accept(chunk.revision).await?,
                 ..BatchContext::default()
             };
 

@@ -13,9 +13,9 @@ use super::{
     runtime::LockedTenant,
 };
 use crate::{
-    batch::{QueueKey, RequestMetadata},
+    batch::{QueueKey, Refusal, RequestMetadata, Revision, UNLOADABLE_REVISION},
     delivery::plain_length_of,
-    graph::ComponentError,
+    graph::{ComponentError, QueueRevisions, RevisionError},
 };
 
 /// The uncompressed bytes after which a step stops reading.
@@ -25,6 +25,7 @@ struct Worker<'a, P: StatefulProcessor> {
     runtime: &'a Arc<StatefulRuntime<P>>,
     key: &'a QueueKey,
     stop: &'a CancellationToken,
+    revisions: Arc<QueueRevisions>,
     reader: wal::Reader,
     /// A record that has been read and not ingested.
     next: Option<wal::Entry>,
@@ -61,6 +62,7 @@ pub(super) async fn run_worker<P: StatefulProcessor>(
         runtime,
         key,
         stop,
+        revisions: runtime.ctx.revisions(),
         reader: queue.reader()?,
         next: None,
         outbox: None,
@@ -188,14 +190,31 @@ impl<P: StatefulProcessor> Worker<'_, P> {
         while bytes < STEP_BYTES
             && let Some(entry) = self.next.take_if(|_| tenant.call(P::accepts_input))
         {
+            let revision = match find_revision(&self.revisions, &entry, self.stop).await {
+                Ok(revision) => Ok(revision),
+                Err(error @ RevisionError::Unloadable(_)) => Err(error),
+                Err(RevisionError::Unavailable(_)) => {
+                    self.next = Some(entry);
+                    let backoff = sleep(Refusal::RETRY_AFTER);
+                    self.stop.run_until_cancelled(backoff).await;
+                    break;
+                }
+            };
             self.next = self.reader.try_next()?;
             bytes += plain_length_of(&entry.record) as usize;
             tenant.guard.step.unacked += 1;
             tenant.guard.step.last_read = entry.position;
-            if P::IS_CPU_HEAVY {
-                deferred.push(entry);
-            } else {
-                tenant.call(|_, state, step| ingest(self.runtime, entry, state, step))?;
+            match revision {
+                Ok(revision) if P::IS_CPU_HEAVY => deferred.push((entry, revision)),
+                Ok(revision) => {
+                    tenant.call(|_, state, step| {
+                        ingest(self.runtime, entry, revision, state, step)
+                    })?;
+                }
+                Err(error) => {
+                    let step = &mut tenant.guard.step;
+                    step.dead_letter(entry, UNLOADABLE_REVISION, &error.to_string());
+                }
             }
         }
 
@@ -203,7 +222,9 @@ impl<P: StatefulProcessor> Worker<'_, P> {
             let runtime = self.runtime.clone();
             let ingested = tenant.offload(bytes, move |_, state, step| {
                 let mut entries = deferred.into_iter();
-                entries.try_for_each(|entry| ingest(&runtime, entry, state, step))
+                entries.try_for_each(|(entry, revision)| {
+                    ingest(&runtime, entry, revision, state, step)
+                })
             });
             let result;
             (tenant, result) = ingested.await?;
@@ -214,16 +235,36 @@ impl<P: StatefulProcessor> Worker<'_, P> {
     }
 }
 
+async fn find_revision(
+    revisions: &QueueRevisions,
+    entry: &wal::Entry,
+    stop: &CancellationToken,
+) -> Result<Arc<Revision>, RevisionError> {
+    // A marker has no data that processors could change.
+    if entry.record.items == 0 {
+        return Ok(revisions.current());
+    }
+    // A rebuild can wait for the reload that waits for this worker.
+    tokio::select! {
+        biased;
+        revision = revisions.of_entry(entry) => revision,
+        () = stop.cancelled() => Err(RevisionError::Unavailable("the component is stopping".into())),
+    }
+}
+
 fn ingest<P: StatefulProcessor>(
     runtime: &StatefulRuntime<P>,
     entry: wal::Entry,
+    revision: Arc<Revision>,
     state: &mut P::State,
     step: &mut Step,
 ) -> Result<(), ComponentError> {
-    let (context, body) = runtime.backlog().read(step.key(), &entry.record)?;
+    let (mut context, body) = runtime.backlog().read(step.key(), &entry.record)?;
+    context.revision = Some(revision.clone());
     let record = QueuedRecord {
         entry,
         context,
+        revision,
         body,
     };
     runtime.processor().ingest(state, record, step)

@@ -1,12 +1,12 @@
 //! The shards for one member, and when to call it. At most one call is in flight.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{CALL_INTERVAL, Shard};
-use crate::batch::RequestMetadata;
+use crate::batch::{RequestMetadata, Revision};
 
 /// The size at which a call is full.
 pub(super) const CALL_BYTES: usize = 1 << 20;
@@ -15,6 +15,9 @@ pub(super) const CALL_BYTES: usize = 1 << 20;
 pub(super) const CALL_REQUESTS_MAX: usize = 64;
 
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The metadata, the revision and the body of a request.
+pub(super) type ShardRequest = (RequestMetadata, Option<Arc<Revision>>, Bytes);
 
 pub(super) struct MemberQueue {
     waiting: VecDeque<Shard>,
@@ -95,16 +98,21 @@ impl MemberQueue {
         self.due_at().is_some_and(|time| is_early || now >= time)
     }
 
-    /// Returns the metadata and the body of each request.
+    /// Returns the requests of a call. They have one revision, because a request whose revision the
+    /// member lacks is repeated after the others.
     pub(super) fn start_call(
         &mut self,
         now: Instant,
         metadata_of: impl Fn(&Shard) -> RequestMetadata,
-    ) -> Vec<(RequestMetadata, Bytes)> {
+    ) -> Vec<ShardRequest> {
+        let revision = self.oldest().and_then(|shard| shard.revision.clone());
         let mut requests: Vec<(RequestMetadata, Vec<Bytes>)> = Vec::new();
         let mut bytes = 0;
         while bytes < CALL_BYTES
             && requests.len() < CALL_REQUESTS_MAX
+            && self
+                .oldest()
+                .is_some_and(|shard| shard.revision == revision)
             && let Some(shard) = self.pop()
         {
             let metadata = metadata_of(&shard);
@@ -126,7 +134,7 @@ impl MemberQueue {
         };
         requests
             .into_iter()
-            .map(|(metadata, bodies)| (metadata, protos::merge(&bodies)))
+            .map(|(metadata, bodies)| (metadata, revision.clone(), protos::merge(&bodies)))
             .collect()
     }
 

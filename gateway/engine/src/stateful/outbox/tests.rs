@@ -19,6 +19,7 @@ fn shard(sequence: u8, bytes: usize) -> Shard {
         items: 1,
         body: vec![sequence; bytes].into(),
         queued_at: Instant::now(),
+        revision: None,
     }
 }
 
@@ -76,7 +77,7 @@ fn only_failed_requests_are_retried_and_keep_their_order() {
     let expected = [(team(1), vec![1, 3]), (team(0), vec![2, 4])];
     assert_eq!(
         requests,
-        expected.map(|(team, body)| (team, Bytes::from(body)))
+        expected.map(|(team, body)| (team, None, Bytes::from(body)))
     );
 
     queue.push(shard(5, CALL_BYTES));
