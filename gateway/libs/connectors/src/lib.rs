@@ -60,8 +60,18 @@ pub trait SpanAggregator: Send + 'static {
     /// Lets unpaired spans wait this much longer than configured, while there is space for them.
     fn extend_wait(&mut self, _grace: Duration) {}
 
-    /// Removes the unpaired spans whose trace ID has a new owner, and returns an encoded request for
-    /// each owner to ingest.
+    /// Selects the revision of the later processors. Series belong to that of their last input, and
+    /// unpaired spans to their own. Only the series of the selected one are flushed. Flush before
+    /// the input changes its revision.
+    fn select_revision(&mut self, _revision: u64, _now: u64) {}
+
+    /// Whether spans of a revision are not counted yet.
+    fn holds_spans_of(&self, _revision: u64) -> bool {
+        false
+    }
+
+    /// Removes the unpaired spans of the selected revision whose trace ID has a new owner, and
+    /// returns an encoded request for each owner to ingest.
     fn take_unpaired(
         &mut self,
         _new_owner: &dyn Fn(&[u8]) -> Option<String>,

@@ -70,6 +70,8 @@ pub(crate) struct SeriesState<V> {
     pub(crate) start: u64,
     /// When the series was last updated.
     pub(crate) seen: u64,
+    /// The revision of that update.
+    pub(crate) revision: u64,
     /// Whether the series has never been flushed.
     is_new: bool,
     exemplars: Vec<Exemplar>,
@@ -82,6 +84,7 @@ impl<V> SeriesState<V> {
             attributes,
             start: now,
             seen: now,
+            revision: 0,
             is_new: true,
             exemplars: Vec::new(),
             value,
@@ -137,7 +140,7 @@ impl<V> Default for SeriesTable<V> {
     }
 }
 
-/// Cardinality limits.
+/// Cardinality limits, and the revision that updated series get.
 #[derive(Debug)]
 pub(crate) struct SeriesBudget {
     /// Maximum number of series per table, or 0 for no limit.
@@ -147,6 +150,8 @@ pub(crate) struct SeriesBudget {
     /// The sum of [`SeriesTable::excess_bytes`] across all tables.
     pub(crate) excess_bytes: usize,
     pub(crate) charge: StateCharge,
+    /// See [`SpanAggregator::select_revision`](crate::SpanAggregator::select_revision).
+    pub(crate) revision: u64,
     recent_attributes: HashMap<SeriesKey, Weak<Vec<KeyValue>>>,
 }
 
@@ -157,6 +162,7 @@ impl SeriesBudget {
             left: SERIES_MAX,
             excess_bytes: 0,
             charge: StateCharge::default(),
+            revision: 0,
             recent_attributes: HashMap::default(),
         }
     }
@@ -232,6 +238,7 @@ impl<V> SeriesTable<V> {
             SeriesState::new(budget.share_attributes(key, attributes), now, value())
         });
         series.seen = now;
+        series.revision = budget.revision;
         series
     }
 
@@ -239,8 +246,10 @@ impl<V> SeriesTable<V> {
         self.0.get_mut(&key)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut SeriesState<V>> {
-        self.0.values_mut()
+    /// The series whose last update had this revision.
+    pub(crate) fn of_revision(&mut self, revision: u64) -> Vec<&mut SeriesState<V>> {
+        let series = self.0.values_mut();
+        series.filter(|it| it.revision == revision).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -273,17 +282,6 @@ impl<V> SeriesTable<V> {
         for series in self.0.values_mut() {
             series.seen = series.seen.saturating_add_signed(step);
         }
-    }
-}
-
-impl SeriesTable<u64> {
-    /// Builds the OTLP data of a counter.
-    pub(crate) fn sum(
-        &mut self,
-        temporality: AggregationTemporality,
-        interval: FlushInterval,
-    ) -> Data {
-        build_sum(temporality, self.0.values_mut(), interval)
     }
 }
 

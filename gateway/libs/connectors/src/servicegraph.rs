@@ -20,7 +20,7 @@ use crate::{
     BucketLayout, SpanAggregator,
     histogram::{self, Histogram},
     labels::UniqueLabels,
-    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, encode_request},
+    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, build_sum, encode_request},
 };
 use edge::{
     DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, TRACE_ID_BYTES, VIRTUAL, build_key,
@@ -73,6 +73,8 @@ pub struct ServiceGraph {
     order: BTreeMap<u64, Key>,
     /// The last sequence number given to a pending edge.
     number: u64,
+    /// Edges that ended while another revision than theirs was selected.
+    ended: Vec<ServiceEdge>,
     grace: Duration,
     requests: SeriesTable<u64>,
     failed: SeriesTable<u64>,
@@ -95,6 +97,7 @@ impl SpanAggregator for ServiceGraph {
             edges: HashMap::default(),
             order: BTreeMap::new(),
             number: 0,
+            ended: Vec::new(),
             grace: Duration::ZERO,
             requests: SeriesTable::default(),
             failed: SeriesTable::default(),
@@ -128,6 +131,7 @@ impl SpanAggregator for ServiceGraph {
     fn is_empty(&self) -> bool {
         let counters = [&self.requests, &self.failed, &self.dropped, &self.unpaired];
         self.edges.is_empty()
+            && self.ended.is_empty()
             && counters.iter().all(|table| table.len() == 0)
             && self.client.len() + self.server.len() == 0
     }
@@ -166,8 +170,10 @@ impl SpanAggregator for ServiceGraph {
             ("dropped_spans_total", &mut self.dropped),
             ("unpaired_spans_total", &mut self.unpaired),
         ] {
-            if table.len() > 0 {
-                metrics.push(metric(name, "", table.sum(temporality, interval)));
+            let series = table.of_revision(self.budget.revision);
+            if !series.is_empty() {
+                let data = build_sum(temporality, series.into_iter(), interval);
+                metrics.push(metric(name, "", data));
             }
         }
 
@@ -175,9 +181,10 @@ impl SpanAggregator for ServiceGraph {
             ("request_server", &mut self.server),
             ("request_client", &mut self.client),
         ] {
-            if table.len() > 0 {
+            let series = table.of_revision(self.budget.revision);
+            if !series.is_empty() {
                 let buckets = &self.settings.buckets;
-                let series = table.iter_mut();
+                let series = series.into_iter();
                 let data = histogram::build_data(buckets, temporality, series, interval);
                 metrics.push(metric(name, "s", data));
             }
@@ -195,13 +202,28 @@ impl SpanAggregator for ServiceGraph {
         self.grace = grace;
     }
 
+    fn select_revision(&mut self, revision: u64, now: u64) {
+        if std::mem::replace(&mut self.budget.revision, revision) != revision {
+            for edge in std::mem::take(&mut self.ended) {
+                self.end(edge, now);
+            }
+        }
+    }
+
+    fn holds_spans_of(&self, revision: u64) -> bool {
+        let mut edges = self.edges.values().chain(&self.ended);
+        edges.any(|edge| edge.revision == revision)
+    }
+
     fn take_unpaired(
         &mut self,
         new_owner: &dyn Fn(&[u8]) -> Option<String>,
     ) -> Vec<(String, Vec<u8>)> {
+        let is_selected = |edge: &ServiceEdge| edge.revision == self.budget.revision;
         let moved: Vec<_> = self
             .order
             .values()
+            .filter(|key| self.edges.get(*key).is_some_and(is_selected))
             .filter_map(|key| Some((*key, new_owner(&key[..TRACE_ID_BYTES])?)))
             .collect();
 
@@ -244,7 +266,10 @@ impl ServiceGraph {
             span.parent_span_id()
         };
         let key = build_key(span.trace_id(), id);
-        let mut edge = self.remove(&key).unwrap_or_default();
+        let mut edge = self.remove(&key).unwrap_or_else(|| ServiceEdge {
+            revision: self.budget.revision,
+            ..ServiceEdge::default()
+        });
         edge.connection = connection;
         edge.has_failed |= span.status_code() == 2;
         if is_client {
@@ -265,12 +290,21 @@ impl ServiceGraph {
         }
 
         let has_no_parent = !is_client && id.iter().all(|byte| *byte == 0);
-        if edge.client.is_some() && edge.server.is_some() {
-            self.count(&edge, "", now);
-        } else if has_no_parent {
-            self.complete_with_virtual_node(edge, now);
+        if has_no_parent || (edge.client.is_some() && edge.server.is_some()) {
+            self.end(edge, now);
         } else {
             self.wait(key, edge, now);
+        }
+    }
+
+    /// Counts an edge that waits no longer, once its revision is selected.
+    fn end(&mut self, edge: ServiceEdge, now: u64) {
+        if edge.revision != self.budget.revision {
+            self.ended.push(edge);
+        } else if edge.client.is_some() && edge.server.is_some() {
+            self.count(&edge, "", now);
+        } else {
+            self.complete_with_virtual_node(edge, now);
         }
     }
 
@@ -317,7 +351,7 @@ impl ServiceGraph {
                 return;
             }
             match self.remove(&key) {
-                Some(edge) => self.complete_with_virtual_node(edge, now),
+                Some(edge) => self.end(edge, now),
                 // Unreachable: `order` and `edges` hold the same keys.
                 None => return,
             }

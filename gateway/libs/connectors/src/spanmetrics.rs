@@ -99,6 +99,7 @@ impl SpanAggregator for SpanMetrics {
                         span,
                         head,
                         now,
+                        revision: self.budget.revision,
                     };
                     let hash = counted.hash_labels(shared, &mut key);
                     if let Some(series_key) = hash.and_then(|hash| self.series_keys.get(&hash))
@@ -118,6 +119,10 @@ impl SpanAggregator for SpanMetrics {
                 }
             }
         }
+    }
+
+    fn select_revision(&mut self, revision: u64, _now: u64) {
+        self.budget.revision = revision;
     }
 
     fn is_empty(&self) -> bool {
@@ -144,7 +149,7 @@ impl SpanAggregator for SpanMetrics {
 
         let mut encoded = Vec::new();
         for resource in self.resources.values_mut() {
-            resource.flush(&self.settings, interval, |metrics| {
+            resource.flush(&self.settings, self.budget.revision, interval, |metrics| {
                 let request = ExportMetricsServiceRequest {
                     resource_metrics: vec![metrics],
                 };

@@ -11,7 +11,7 @@ use protos::{
 use crate::{
     SpanAggregator,
     labels::{INSTANCE, UniqueLabels},
-    series::{FlushInterval, SeriesBudget, SeriesTable, encode_request},
+    series::{FlushInterval, SeriesBudget, SeriesTable, build_sum, encode_request},
 };
 
 /// The instrumentation scope that the Collector uses.
@@ -80,13 +80,18 @@ impl SpanAggregator for ExceptionCounter {
         self.flushed = None;
     }
 
+    fn select_revision(&mut self, revision: u64, _now: u64) {
+        self.budget.revision = revision;
+    }
+
     fn is_empty(&self) -> bool {
         self.counts.len() == 0
     }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_recent = |flushed: u64| now.abs_diff(flushed) < REPEAT_NANOSECONDS;
-        if self.counts.len() == 0 || self.flushed.is_some_and(is_recent) {
+        let series = self.counts.of_revision(self.budget.revision);
+        if series.is_empty() || self.flushed.is_some_and(is_recent) {
             return Vec::new();
         }
         self.flushed = Some(now);
@@ -94,10 +99,11 @@ impl SpanAggregator for ExceptionCounter {
         let interval = FlushInterval { since: None, now };
         let metric = Metric {
             name: "exceptions".to_owned(),
-            data: Some(
-                self.counts
-                    .sum(AggregationTemporality::Cumulative, interval),
-            ),
+            data: Some(build_sum(
+                AggregationTemporality::Cumulative,
+                series.into_iter(),
+                interval,
+            )),
             ..Metric::default()
         };
         encode_request(SCOPE, vec![metric])

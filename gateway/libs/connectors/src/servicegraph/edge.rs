@@ -37,6 +37,8 @@ pub(super) struct ServiceEdge {
     /// The sequence number among pending edges, or 0 if the edge never waited.
     pub(super) number: u64,
     pub(super) since: u64,
+    /// The revision of its first span.
+    pub(super) revision: u64,
     pub(super) client: Option<EdgeSide>,
     pub(super) server: Option<EdgeSide>,
     /// The server name according to the client span, after the index of its peer attribute.

@@ -51,6 +51,7 @@ pub(super) struct SpanObservation<'a> {
     pub(super) span: Span<'a>,
     pub(super) head: SpanHead<'a>,
     pub(super) now: u64,
+    pub(super) revision: u64,
 }
 
 impl SpanObservation<'_> {
@@ -119,10 +120,12 @@ impl ResourceState {
                 return false;
             };
             durations.seen = counted.now;
+            durations.revision = counted.revision;
             durations.value.observe(buckets, duration, times);
             durations.add_exemplar(counted.span, duration, exemplars_max);
         }
         calls.seen = counted.now;
+        calls.revision = counted.revision;
         calls.value += times;
         calls.add_exemplar(counted.span, duration, exemplars_max);
         true
@@ -143,6 +146,7 @@ impl ResourceState {
             span,
             head,
             now,
+            ..
         } = counted;
         let attributes: Vec<_> = if settings.has_dimensions() {
             span.attributes().collect()
@@ -199,6 +203,7 @@ impl ResourceState {
     pub(super) fn flush(
         &mut self,
         settings: &SpanMetricsSettings,
+        revision: u64,
         interval: FlushInterval,
         mut emit: impl FnMut(ResourceMetrics),
     ) {
@@ -209,11 +214,10 @@ impl ResourceState {
             data: Some(data),
             ..Metric::default()
         };
-        let (calls_len, durations_len, events_len) =
-            (self.calls.len(), self.durations.len(), self.events.len());
-        let mut calls = self.calls.iter_mut();
-        let mut durations = self.durations.iter_mut();
-        let mut events = self.events.iter_mut();
+        let mut calls = self.calls.of_revision(revision).into_iter();
+        let mut durations = self.durations.of_revision(revision).into_iter();
+        let mut events = self.events.of_revision(revision).into_iter();
+        let (calls_len, durations_len, events_len) = (calls.len(), durations.len(), events.len());
         for start in (0..calls_len.max(durations_len).max(events_len)).step_by(FLUSH_SERIES) {
             let mut metrics = Vec::new();
             if start < calls_len {

@@ -3,14 +3,17 @@
 //! Spans stay in the WAL until their metrics are durable, and the commit that stores the metrics
 //! also stores the last record they include. A crash therefore neither loses nor double-counts
 //! spans: unflushed spans are replayed into counters that restart at zero. Aggregates live in
-//! memory and survive reloads.
+//! memory and survive reloads. If a reload changes the later processors, a series is exported
+//! through the new ones only after it has had new input.
 
 mod component;
 mod requests;
 mod transfer;
 
 use std::{
-    fmt, mem,
+    fmt,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    mem,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -22,12 +25,12 @@ use connectors::SpanAggregator;
 use engine::{
     batch::{
         Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, Payload, QueueKey,
-        RequestMetadata,
+        RequestMetadata, Revision,
     },
-    graph::{ComponentContext, ComponentError, MetricConsumers},
+    graph::{ComponentContext, ComponentError},
     stateful::{
         Checkpoint, FlushCause, Flushed, InputBacklog, Output, OutputPath, QueuedRecord,
-        SpanTransfer, StatefulProcessor, StatefulRuntime, Step, TenantStates,
+        SpanTransfer, StatefulProcessor, StatefulRuntime, Step, TenantStates, output_unit,
     },
 };
 use support::{clock, uuid::uuid};
@@ -42,6 +45,12 @@ use crate::ticker::WorkTicker;
 /// Maximum bytes of aggregated spans kept in the WAL between flushes. Above it, metrics are flushed
 /// early.
 const UNACKED_BYTES_MAX: u64 = 256 << 20;
+
+/// Without an interval, how often spans that wait for their pair are checked.
+const FALLBACK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Metrics backends store timestamps in milliseconds.
+const MILLISECOND: u64 = 1_000_000;
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct SpanAggregation<A: SpanAggregator>(Arc<StatefulRuntime<SpanCounter<A>>>);
@@ -93,6 +102,10 @@ struct TenantAggregate<A: SpanAggregator> {
     /// The records that were read since the last flush, and their size.
     unflushed: Vec<wal::Position>,
     unflushed_bytes: u64,
+    /// The revisions of the unflushed records, and then those of the unpaired spans.
+    revisions: Vec<Arc<Revision>>,
+    /// Whether a change of revision has added metrics to those that are refused.
+    is_backed_up: bool,
     ticks: WorkTicker,
     /// Whether the timer is stopped, because the last tick had nothing to flush.
     is_silent: bool,
@@ -169,6 +182,8 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
             steps,
             unflushed: Vec::new(),
             unflushed_bytes: 0,
+            revisions: Vec::new(),
+            is_backed_up: false,
             ticks: self.new_ticker(),
             is_silent: false,
             is_flush_due: false,
@@ -198,19 +213,32 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
         self.backlog.set_exporting(key, !self.interval.is_zero());
     }
 
-    /// Counting continues while the metrics are refused, because it takes no more memory.
-    fn accepts_input(&self, _: &mut Self::State, _: &mut Step) -> bool {
-        true
+    /// Counting continues while the metrics are refused, as long as it takes no more memory.
+    fn accepts_input(&self, counts: &mut Self::State, step: &mut Step) -> bool {
+        counts.is_backed_up &= step.refusal().is_some();
+        !counts.is_backed_up
     }
 
     fn ingest(
         &self,
         counts: &mut Self::State,
         record: QueuedRecord,
-        _: &mut Step,
+        step: &mut Step,
     ) -> Result<(), ComponentError> {
         let QueuedRecord { entry, context, .. } = &record;
+        if counts.revisions.first() != Some(&record.revision) {
+            if !counts.unflushed.is_empty() {
+                counts.is_backed_up = step.refusal().is_some();
+                self.emit(counts, step);
+            }
+            counts.revisions.retain(|other| *other != record.revision);
+            counts.revisions.insert(0, record.revision.clone());
+        }
+
         let now = self.now(counts);
+        counts
+            .aggregate
+            .select_revision(number_of(&record.revision), now);
         if mem::take(&mut counts.is_silent) {
             // The result is empty. It keeps the next delta from spanning the silence.
             counts.aggregate.flush(now);
@@ -239,7 +267,8 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
         if counts.is_flush_due {
             return Some(Instant::now());
         }
-        (!counts.is_silent && !self.interval.is_zero()).then(|| counts.ticks.deadline())
+        let has_ticks = !self.interval.is_zero() || !counts.revisions.is_empty();
+        (has_ticks && !counts.is_silent).then(|| counts.ticks.deadline())
     }
 
     fn flush(
@@ -249,7 +278,8 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
         step: &mut Step,
     ) -> Result<Flushed, ComponentError> {
         counts.ticks.advance();
-        if !mem::take(&mut counts.is_flush_due) && cause == FlushCause::Deadline {
+        let is_tick = !mem::take(&mut counts.is_flush_due) && cause == FlushCause::Deadline;
+        if is_tick && !self.interval.is_zero() {
             counts.is_silent = counts.unflushed.is_empty() && counts.aggregate.is_empty();
             self.backlog.set_exporting(step.key(), !counts.is_silent);
         }
@@ -260,7 +290,10 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
 
 impl<A: SpanAggregator> SpanCounter<A> {
     fn new_ticker(&self) -> WorkTicker {
-        WorkTicker::new(self.interval.max(Duration::from_millis(1)))
+        WorkTicker::new(match self.interval {
+            Duration::ZERO => FALLBACK_INTERVAL,
+            interval => interval.max(Duration::from_millis(1)),
+        })
     }
 
     /// The current time. Series and unpaired spans keep their ages if the clock has been set.
@@ -277,29 +310,49 @@ impl<A: SpanAggregator> SpanCounter<A> {
 
     /// Emits the current metrics, and acknowledges the records that they include.
     fn emit(&self, counts: &mut TenantAggregate<A>, step: &mut Step) {
-        let now = self.now(counts);
-        let unit = MetricConsumers::of_component(&self.ctx).unit();
-        let parts = requests::build_requests(counts.aggregate.flush_parts(now), unit);
-        if !parts.is_empty() {
+        let current = self.ctx.revisions().current();
+        if !counts.revisions.contains(&current) {
+            counts.revisions.push(current);
+        }
+        let mut now = self.now(counts);
+        for revision in counts.revisions.clone() {
+            counts.aggregate.select_revision(number_of(&revision), now);
             let context = BatchContext {
                 tenant: step.key().tenant.clone(),
                 metadata: counts.metadata.clone().unwrap_or_default(),
                 own: counts.own,
+                revision: Some(revision),
                 ..BatchContext::default()
             };
-            let checkpoint = Checkpoint {
-                counters: vec![(counts.progress.clone(), counts.counted.sequence())],
-                ..Checkpoint::default()
-            };
-            let output = Output::new(context, parts.into_iter().map(Payload::Otlp));
-            step.emit(output.with_checkpoint(checkpoint));
+            let unit = output_unit(&self.ctx, &context);
+            let parts = requests::build_requests(counts.aggregate.flush_parts(now), unit);
+            if !parts.is_empty() {
+                let checkpoint = Checkpoint {
+                    counters: vec![(counts.progress.clone(), counts.counted.sequence())],
+                    ..Checkpoint::default()
+                };
+                let output = Output::new(context, parts.into_iter().map(Payload::Otlp));
+                step.emit(output.with_checkpoint(checkpoint));
+            }
+            // The pairs of the next revision can update a series that was just flushed.
+            if A::PAIRS_SPANS {
+                now += MILLISECOND;
+            }
         }
 
+        // A revision keeps its processors and exporters running.
+        let is_needed = |it: &Arc<Revision>| counts.aggregate.holds_spans_of(number_of(it));
+        counts.revisions.retain(is_needed);
         for position in mem::take(&mut counts.unflushed) {
             step.ack(position, 0, &[]);
         }
         counts.unflushed_bytes = 0;
     }
+}
+
+/// Identifies a revision to an aggregator.
+fn number_of(revision: &Revision) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(revision.id())
 }
 
 impl<A: SpanAggregator> fmt::Debug for SpanAggregation<A> {

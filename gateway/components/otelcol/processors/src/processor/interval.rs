@@ -35,7 +35,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, InputSignals, MetricConsumers},
     stateful::{
         FlushCause, Flushed, InputBacklog, Output, OutputPath, QueuedRecord, StatefulProcessor,
-        StatefulRuntime, Step,
+        StatefulRuntime, Step, output_unit,
     },
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
@@ -271,6 +271,9 @@ impl StatefulProcessor for PointSelector {
         step: &mut Step,
     ) -> Result<(), ComponentError> {
         let context = record.context;
+        if !held.records.is_empty() && held.context.revision != context.revision {
+            self.emit(held, step);
+        }
         held.context.owned_since = held.context.owned_since.max(context.owned_since);
         if held.records.is_empty() {
             held.context = context;
@@ -333,7 +336,7 @@ impl PointSelector {
     fn emit(&self, held: &mut HeldPoints, step: &mut Step) {
         let context = mem::take(&mut held.context);
         let body = Bytes::from(mem::take(&mut held.latest).encode());
-        let unit = MetricConsumers::of_component(&self.ctx).unit();
+        let unit = output_unit(&self.ctx, &context);
         let parts = unit.split(&body, REQUEST_BYTES_MAX).into_iter();
         let charge = mem::replace(&mut held.charge, self.ctx.state_charge(&step.key().tenant));
         step.emit(Output::new(context, parts.map(Payload::Otlp)).with_charge(charge));

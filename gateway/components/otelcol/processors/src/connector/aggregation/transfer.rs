@@ -1,15 +1,21 @@
 //! Sends unpaired spans to the new owners of their traces.
 
-use std::{convert::Infallible, future::pending, sync::atomic::Ordering, time::Duration};
+use std::{
+    convert::Infallible,
+    future::pending,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use connectors::SpanAggregator;
 use engine::{
+    batch::Revision,
     cluster::{RingKey, StateChunk, StateExport, TransferError},
     stateful::{MovableProcessor, SpanTransfer, Step},
 };
 use protos::{Signal, split_bytes};
 
-use super::{SpanAggregation, SpanCounter, TenantAggregate};
+use super::{SpanAggregation, SpanCounter, TenantAggregate, number_of};
 
 /// Other members can route by a new ring this long before this node learns of it.
 const GOSSIP_GRACE: Duration = Duration::from_secs(3);
@@ -20,6 +26,7 @@ const REBALANCE_GRACE: Duration = Duration::from_secs(60);
 /// Unpaired spans on their way to a member.
 pub(super) struct MovingSpans {
     member: String,
+    revision: Arc<Revision>,
     chunk: StateChunk,
 }
 
@@ -49,6 +56,12 @@ impl<A: SpanAggregator> SpanCounter<A> {
 
     pub(super) fn keep_unpaired(&self, counts: &mut TenantAggregate<A>, spans: &MovingSpans) {
         let now = self.now(counts);
+        if !counts.revisions.contains(&spans.revision) {
+            counts.revisions.push(spans.revision.clone());
+        }
+        counts
+            .aggregate
+            .select_revision(number_of(&spans.revision), now);
         counts.aggregate.ingest(&spans.chunk.body, now);
         counts.is_silent = false;
     }
@@ -64,15 +77,22 @@ impl<A: SpanAggregator> MovableProcessor for SpanCounter<A> {
             let owner = export.new_owner(RingKey::from_identity(trace));
             owner.map(str::to_owned)
         };
-        for (member, spans) in counts.aggregate.take_unpaired(&new_owner) {
-            for part in split_bytes(Signal::Traces, &spans.into(), StateChunk::BYTES) {
-                let chunk = StateChunk {
-                    revision: None,
-                    metadata: counts.metadata.clone().unwrap_or_default(),
-                    ..StateChunk::new(step.key().tenant.clone(), part.body)
-                };
-                let member = member.clone();
-                counts.moving.push(MovingSpans { member, chunk });
+        let now = self.now(counts);
+        for revision in &counts.revisions {
+            counts.aggregate.select_revision(number_of(revision), now);
+            for (member, spans) in counts.aggregate.take_unpaired(&new_owner) {
+                for part in split_bytes(Signal::Traces, &spans.into(), StateChunk::BYTES) {
+                    counts.moving.push(MovingSpans {
+                        member: member.clone(),
+                        revision: revision.clone(),
+                        chunk: StateChunk {
+                            tenant: step.key().tenant.clone(),
+                            metadata: counts.metadata.clone().unwrap_or_default(),
+                            revision: revision.to_peer(),
+                            body: part.body,
+                        },
+                    });
+                }
             }
         }
     }
