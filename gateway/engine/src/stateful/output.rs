@@ -247,3 +247,6 @@ pub(super) fn retry_delay(refusal: &Refusal) -> Duration {
         _ => Refusal::RETRY_AFTER,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -296,3 +296,21 @@ fn moved_spans_count_like_spans_that_stayed() {
         record_and_flush(settings, &[before, after], 9)
     );
 }
+
+#[test]
+fn pair_is_flushed_under_the_revision_of_its_first_span() {
+    let client = encode_one_span("shop", CLIENT, [1, 9], 5, &[]);
+    let server = encode_one_span("stock", SERVER, [2, 1], 5, &[]);
+    let mut graph = ServiceGraph::new(Arc::new(test_settings()), 0);
+    graph.ingest(&client, SECOND);
+    graph.select_revision(1, SECOND);
+    graph.ingest(&server, SECOND);
+    assert!(graph.flush(2 * SECOND).is_empty() && graph.holds_spans_of(0));
+
+    graph.select_revision(0, SECOND);
+    assert_eq!(
+        last_values(&graph.flush(2 * SECOND)),
+        record_and_flush(test_settings(), &[client, server], 1)
+    );
+    assert!(!graph.holds_spans_of(0));
+}

@@ -455,3 +455,24 @@ fn sampling_method_separates_counted_and_extrapolated_spans() {
         assert_eq!(series.unwrap().1[0], calls, "{values:?}");
     }
 }
+
+#[test]
+fn series_follows_a_new_revision_only_after_new_input() {
+    let request = |name| encode_spans(&[("service.name", "shop")], vec![build_span(name, 1, &[])]);
+    let settings = SpanMetricsSettings {
+        buckets: None,
+        ..test_settings()
+    };
+    let mut metrics = ingest_all(settings, &[request("secret"), request("public")]);
+    assert_eq!(last_values(&metrics.flush(3 * SECOND)).len(), 2);
+
+    metrics.select_revision(1, 3 * SECOND);
+    assert!(metrics.flush(4 * SECOND).is_empty());
+    metrics.ingest(&request("public"), 4 * SECOND);
+    let flushed = Vec::from_iter(last_values(&metrics.flush(5 * SECOND)));
+    let [(series, values)] = &flushed[..] else {
+        panic!("{flushed:?}");
+    };
+    assert!(series.contains("public"), "{series}");
+    assert_eq!(values, &[2]);
+}

@@ -203,6 +203,49 @@ async fn batch_that_is_too_large_for_the_output_is_split() {
     assert_eq!(*output.taken.lock(), ["a{}=1@1", "b{}=1@1", "c{}=1@1"]);
 }
 
+/// Permanently refuses the metric named `bad`.
+struct NameFilter(Arc<RecordingOutput>);
+
+impl Consumer for NameFilter {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        let points = shown(&batch.payload.otlp_body().unwrap());
+        let refusal = match batch.items() {
+            1 if !points.starts_with("bad") => return self.0.consume(batch),
+            1 => Refusal::invalid("bad_name", "invalid name"),
+            _ => Refusal {
+                kind: RefusalKind::TooLarge,
+                ..Refusal::invalid("too_large", "more than one item")
+            },
+        };
+        Box::pin(std::future::ready(Err(refusal)))
+    }
+}
+
+#[tokio::test]
+async fn only_the_refused_part_counts_as_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    let services = open_services(&directory);
+    let output = Arc::<RecordingOutput>::default();
+    let filter = Arc::new(NameFilter(output.clone()));
+    let fixture = Fixture::run_through(&services, filter, &output, "1h");
+    for time in [1, 2] {
+        let gauges = ["a", "bad", "c"].map(|name| gauge(name, vec![point(&[], 1, time)]));
+        fixture.send(metrics(gauges.into())).await;
+    }
+    fixture.end().await;
+
+    let queue = services.wal().queues().remove(0);
+    assert_eq!(*output.taken.lock(), ["a{}=1@2", "c{}=1@2"]);
+    assert_eq!(
+        (
+            queue.delivered,
+            queue.dropped["bad_name"],
+            queue.dropped[SUPERSEDED]
+        ),
+        (2, 1, 3)
+    );
+}
+
 /// Stands for a processor that sums the points of a resource.
 struct PointCombiner;
 
