@@ -2,7 +2,8 @@
 //!
 //! Some stages join several lines into one. Lines that these stages may need are queued in the WAL
 //! and acknowledged immediately, so an incomplete block delays only its own stream. All other lines
-//! are forwarded directly. After a reload, queued lines finish through the previous stages.
+//! are forwarded directly. Queued lines finish through the stages and outputs that were configured
+//! when they were accepted, also after a reload or a restart.
 //!
 //! ```alloy
 //! loki.process "shop" {
@@ -52,8 +53,8 @@ mod parse_failure;
 mod pattern;
 mod pending_blocks;
 mod progress;
+mod queues;
 mod regex;
-mod revision;
 mod rewrite;
 mod sets;
 mod stage;
@@ -71,9 +72,9 @@ use budget::StreamBudget;
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
-        Signal, StagedWrites, Tenant, WorkingMemory,
+        Revision, Signal, StagedWrites, Tenant, WorkingMemory,
     },
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    graph::{self, ComponentContext, ComponentError},
 };
 use futures::future::OptionFuture;
 use limit::BlockingLimit;
@@ -84,7 +85,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LogsReceiver, ReceiverExports, fanout};
 use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
-use revision::LineQueues;
+use queues::LineQueues;
 use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
 
 /// The size of the queued lines, each with its labels, that pass through the stages together.
@@ -337,15 +338,13 @@ impl StagePipeline {
     }
 }
 
-/// The stages and outputs of one instance. Queued lines keep using them after a reload.
+/// The stages and outputs of one instance. They belong to the component's revision.
 struct ConfiguredStages {
     pipeline: StagePipeline,
     /// Rate limits that apply backpressure.
     blocking_limits: Vec<Arc<BlockingLimit>>,
-    /// All components after this one, including those that get the budget's overflow.
-    fanout: Fanout,
     budget: Option<Arc<StreamBudget>>,
-    /// Forwards to the components of `fanout`, through the budget if there is one.
+    /// Forwards to the next components, through the budget if there is one.
     outputs: TenantAssigner,
 }
 
@@ -365,9 +364,8 @@ impl ConfiguredStages {
 /// The `loki.process` component.
 pub struct Component {
     ctx: ComponentContext,
-    stages: Arc<ConfiguredStages>,
+    stages: ConfiguredStages,
     joining: JoinScope,
-    /// Queued lines that may be joined with later ones.
     queues: Arc<LineQueues>,
     rounds: ActiveRounds,
     custom: Arc<CustomMetrics>,
@@ -391,8 +389,6 @@ impl graph::Component for Component {
         }
 
         let kept = fanout(&arguments.forward_to).for_component(&ctx);
-        let overflow_to = budget.map_or(&[][..], |stage| stage.overflow_to());
-        let fanout = fanout(&[&arguments.forward_to[..], overflow_to].concat());
         let budget = budget.map(|stage| stage.build(&ctx, kept.clone()).map(Arc::new));
         let budget = budget.transpose()?;
         let outputs = match &budget {
@@ -400,13 +396,12 @@ impl graph::Component for Component {
             None => TenantAssigner::new(&ctx, Arc::new(kept)),
         };
         Ok(Self {
-            stages: Arc::new(ConfiguredStages {
+            stages: ConfiguredStages {
                 pipeline,
                 blocking_limits: builder.blocking_limits,
-                fanout,
                 budget,
                 outputs: outputs.with_constants(tenants),
-            }),
+            },
             joining: JoinScope::from_stages(&arguments.stages, &mut true),
             queues: LineQueues::for_component(&ctx),
             rounds: ActiveRounds::new(ctx.services().memory()),
@@ -432,12 +427,17 @@ impl graph::Component for Component {
         tokio::select! {
             Some(never) = OptionFuture::from(budget) => match never {},
             result = worker::run_workers(&self, stop) => result,
-            never = self.queues.prune_periodically() => match never {},
         }
     }
 }
 
 impl Component {
+    /// The instance that has the stages and outputs of a revision.
+    fn instance_in(self: &Arc<Self>, revision: &Revision) -> Arc<Self> {
+        let instance = revision.processor(self.ctx.id());
+        instance.unwrap_or_else(|| self.clone())
+    }
+
     /// Whether a batch must be queued, because its lines may be joined with queued or future lines.
     fn waits(&self, batch: &Batch, loki: &LokiPayload) -> bool {
         // Corten's own logs are never queued: they may report a WAL failure.
@@ -449,11 +449,10 @@ impl Component {
             let mut entries = streams.flat_map(|stream| &stream.entries);
             entries.any(|entry| containers::is_part(&entry.line))
         };
-        let backlog = &self.queues.backlog;
-        let has_pending = || backlog.has_pending(Signal::Logs, &batch.context.tenant);
+        let has_pending = || self.queues.has_pending(&self.ctx, &batch.context.tenant);
         match self.joining {
-            // The lines may continue a record that began before a reload.
-            JoinScope::Nothing => self.queues.is_in_use() && has_pending(),
+            // The lines may continue a record that began under other stages.
+            JoinScope::Nothing => has_pending(),
             JoinScope::Parts => has_part() || has_pending(),
             JoinScope::Everything => true,
         }
@@ -513,9 +512,8 @@ impl Component {
     async fn enqueue(&self, batch: &Batch, loki: &LokiPayload) -> Result<StagedWrites, Refusal> {
         let mut memory = self.ctx.working_memory(batch);
         let mut records = Vec::new();
-        let pinned = batch.context.pinned.as_deref();
-        let (revision, write) = self.queues.begin_write(&self.stages, pinned);
-        for (body, lines) in stored::write_chunks(loki, revision.id) {
+        self.queues.mark_used();
+        for (body, lines) in stored::write_chunks(loki) {
             // The WAL copies the records, and the worker reads them back.
             memory.reserve(3 * body.len())?;
             records.push((body, lines));
@@ -532,7 +530,6 @@ impl Component {
             );
         }
         staged.reservations.extend(context.reservation);
-        staged.under_way.push(write);
         Ok(staged)
     }
 

@@ -1,4 +1,4 @@
-//! Lines that are in the queue of a `loki.process` during a reload.
+//! Lines that are in the queue of a `loki.process` during a reload or a restart.
 
 use std::fs;
 
@@ -93,6 +93,15 @@ impl PushPipeline {
         let response = http_request(&self.gateway.admin, Method::POST, "/-/reload", &[], "");
         let (status, text) = response.await.unwrap();
         assert_eq!(status, 200, "{text}");
+    }
+
+    /// Kills the gateway, and starts it with other processors.
+    async fn restart(mut self, processors: &str) -> Self {
+        self.gateway.kill().await.unwrap();
+        let config = format!("{}\n{processors}\n{}", self.source, self.write);
+        let restarted = Gateway::start(self.directory.path(), &config, &[]).await;
+        self.gateway = restarted.unwrap();
+        self
     }
 
     /// Replaces `loki.write.out` by `loki.write.other`.
@@ -287,15 +296,104 @@ async fn full_removed_output_does_not_block_its_replacement() {
 #[tokio::test]
 async fn lines_from_before_a_restart_keep_the_stages_of_the_first_configuration() {
     let stages = first(&[JOIN, MASK]);
-    let mut pipeline = PushPipeline::start(&stages).await;
+    let pipeline = PushPipeline::start(&stages).await;
     pipeline.push("a", &["START secret"]).await;
-    pipeline.gateway.kill().await.unwrap();
-
-    let config = format!("{}\n{stages}\n{}", pipeline.source, pipeline.write);
-    let restarted = Gateway::start(pipeline.directory.path(), &config, &[]).await;
-    pipeline.gateway = restarted.unwrap();
+    let pipeline = pipeline.restart(&stages).await;
     pipeline.push("b", &["START one", "START two"]).await;
     pipeline.loki.until_lines(1).await;
     pipeline.reload(&first(&[JOIN])).await;
     assert_eq!(pipeline.finish().await[0], r#"out {app="a"} START ***"#);
+}
+
+#[tokio::test]
+async fn record_keeps_its_stages_across_a_restart_that_removes_them() {
+    for stages in [&[JOIN][..], &[]] {
+        let pipeline = PushPipeline::start(&first(&[JOIN, MASK])).await;
+        pipeline.push("a", &["START secret"]).await;
+        let pipeline = pipeline.restart(&first(stages)).await;
+        pipeline.push("a", &[" a secret", "START secret"]).await;
+
+        let expected = [
+            "out {app=\"a\"} START ***\n a ***",
+            "out {app=\"a\"} START secret",
+        ];
+        assert_eq!(pipeline.finish().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn downstream_stages_are_rebuilt_after_a_restart() {
+    let chain = |stages: &[&str]| {
+        let second = process("second", stages, "loki.write.out");
+        process("first", &[JOIN], "loki.process.second") + &second
+    };
+    let short_join = JOIN.replace("1h", "100ms");
+    for (before, after) in [
+        (chain(&[MASK]), first(&[JOIN])),
+        (chain(&[&short_join, MASK]), chain(&[])),
+    ] {
+        let pipeline = PushPipeline::start(&before).await;
+        pipeline.push("a", &["START secret"]).await;
+        let pipeline = pipeline.restart(&after).await;
+        pipeline.push("a", &[" a secret", "START next"]).await;
+        pipeline.loki.until_lines(1).await;
+
+        let expected = [
+            "out {app=\"a\"} START ***\n a ***",
+            "out {app=\"a\"} START next",
+        ];
+        assert_eq!(pipeline.finish().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn queued_lines_keep_the_values_that_their_stages_referenced() {
+    for (component, content) in [
+        (
+            r#"local.file "data" {
+                filename = PATH
+                detector = "poll"
+                poll_frequency = "50ms"
+            }"#,
+            "encoding.from_json(local.file.data.content)[0][\"labels\"]",
+        ),
+        (
+            r#"discovery.file "data" {
+                files = [PATH]
+                refresh_interval = "50ms"
+            }"#,
+            "array.concat(discovery.file.data.targets, [{version = \"0\"}])[0]",
+        ),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data.json");
+        let set_version = |version: &str| {
+            let groups = serde_json::json!([{"targets": ["a"], "labels": {"version": version}}]);
+            fs::write(directory.path().join("new"), groups.to_string()).unwrap();
+            fs::rename(directory.path().join("new"), &path).unwrap();
+        };
+        set_version("1");
+        let component = component.replace("PATH", &format!("{path:?}"));
+        let label =
+            format!("stage.static_labels {{ values = {{version = {content}[\"version\"]}} }}");
+        let pipeline =
+            PushPipeline::start(&format!("{component}\n{}", first(&[JOIN, &label]))).await;
+        let is_in_effect = async |version: &str| {
+            pipeline.push("probe", &["no record"]).await;
+            let probe = format!("out {{app=\"probe\", version={version:?}}} no record");
+            PushPipeline::received(&pipeline.loki).contains(&probe)
+        };
+
+        assert!(wait_until(async || is_in_effect("1").await).await);
+        pipeline.push("a", &["START one"]).await;
+        set_version("2");
+        assert!(wait_until(async || is_in_effect("2").await).await);
+        pipeline.push("a", &[" a", "START two"]).await;
+
+        let expected = [
+            "out {app=\"a\", version=\"1\"} START one\n a",
+            "out {app=\"a\", version=\"2\"} START two",
+        ];
+        assert_eq!(pipeline.finish().await[..2], expected);
+    }
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, convert::Infallible};
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, Labels, LokiEntry, LokiPayload, LokiStream,
-        Refusal, StagedWrites, TENANT_LABEL, Tenant,
+        Refusal, Signal, StagedWrites, TENANT_LABEL, Tenant,
     },
     graph::{ComponentContext, ComponentError, Fanout},
 };
@@ -56,10 +56,6 @@ impl BudgetStage {
             .transpose()
     }
 
-    pub(super) fn overflow_to(&self) -> &[LogsReceiver] {
-        &self.overflow_to
-    }
-
     /// # Errors
     /// Fails if `keep` is invalid.
     pub(super) fn build(
@@ -67,12 +63,13 @@ impl BudgetStage {
         ctx: &ComponentContext,
         kept: Fanout,
     ) -> Result<StreamBudget, ComponentError> {
+        let overflow = fanout(&self.overflow_to).for_output_of(ctx, "overflow_to", Signal::Logs);
         Ok(StreamBudget {
             ctx: ctx.clone(),
             budget: LineBudget::new(self.budget.clone(), ctx),
             by: self.by.clone(),
             keep: self.selector()?,
-            outputs: BudgetOutputs::new(ctx, kept, fanout(&self.overflow_to).for_component(ctx)),
+            outputs: BudgetOutputs::new(ctx, kept, overflow),
         })
     }
 }

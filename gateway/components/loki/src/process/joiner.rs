@@ -1,6 +1,6 @@
 //! Runs a tenant's queued lines through the stages of their revisions.
 //!
-//! A record that is incomplete at a reload stays with the revision in which it began. A dry run of
+//! A record that is incomplete at a reload or restart stays with the revision in which it began. A dry run of
 //! the old stages finds the later lines that continue it, and all others take their own revision.
 
 use std::{
@@ -10,14 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use engine::batch::{CommitEffects, LokiPayload, Tenant};
+use engine::batch::{CommitEffects, LokiPayload, Revision, Tenant};
 use tokio::time::Instant;
 
 use super::{
     Component,
     line::PipelineLine,
     pending_blocks::PendingBlocks,
-    revision::Revision,
     run_pipeline,
     sets::LabelSets,
     stage::{PipelinePass, PipelineStage, StageMemory},
@@ -51,6 +50,8 @@ pub(super) struct RevisionOutput {
 /// The pending blocks of one revision.
 struct RevisionBlocks {
     revision: Arc<Revision>,
+    /// The instance that has the revision's stages.
+    instance: Arc<Component>,
     blocks: PendingBlocks,
 }
 
@@ -86,7 +87,7 @@ impl LineJoiner {
 
         let mut revisions = std::mem::take(&mut self.open);
         let own = round.revision.take().map(|revision| {
-            let is_own = |open: &RevisionBlocks| open.revision.id == revision.id;
+            let is_own = |open: &RevisionBlocks| open.revision == revision;
             match revisions.iter().position(is_own) {
                 Some(index) => revisions.remove(index),
                 None => self.new_blocks(revision),
@@ -116,6 +117,7 @@ impl LineJoiner {
         let ctx = &self.component.ctx;
         let bytes_max = ctx.services().memory().plan().pending_blocks as usize;
         RevisionBlocks {
+            instance: self.component.instance_in(&revision),
             revision,
             blocks: PendingBlocks::streaming(bytes_max, ctx.state_charge(&self.tenant)),
         }
@@ -139,7 +141,7 @@ impl LineJoiner {
         let streams: HashSet<u64> = candidates.iter().map(|line| line.input_stream).collect();
         let mut copy = other.blocks.copy_for_dry_run(&streams, round.numbers.start);
         let mut pass = PipelinePass::new(&mut copy, round.sets.clone(), self.stage_memory());
-        other.revision.stages.pipeline.run(candidates, &mut pass);
+        other.instance.stages.pipeline.run(candidates, &mut pass);
         drop(pass);
 
         let continuations = other.blocks.apply_dry_run(copy, streams);
@@ -158,7 +160,7 @@ impl LineJoiner {
         let blocks = &mut open.blocks;
         blocks.begin(round.numbers.clone(), [round.arrived, round.known]);
         let mut pass = PipelinePass::new(blocks, round.sets.clone(), self.stage_memory());
-        let loki = run_pipeline(&open.revision.stages.pipeline, lines, &mut pass);
+        let loki = run_pipeline(&open.instance.stages.pipeline, lines, &mut pass);
         let effects = self.component.effects(&self.tenant, pass);
 
         for number in numbers {

@@ -17,13 +17,10 @@ pub(super) struct DecodeError(#[source] prost::DecodeError);
 pub(super) struct StoredLines {
     #[prost(message, repeated, tag = "1")]
     streams: Vec<StoredStream>,
-    // Tag 2 is reserved: queued records can have an unused ID there.
+    // Tags 2 and 4 are reserved: queued records can have unused IDs there.
     /// Set only in a record without lines.
     #[prost(message, optional, tag = "3")]
     pub(super) marker: Option<ProgressMarker>,
-    /// The ID of the revision under which the lines were queued.
-    #[prost(fixed64, tag = "4")]
-    pub(super) revision: u64,
 }
 
 /// The effect of one round on the queued records.
@@ -90,17 +87,11 @@ pub(super) fn write_marker(marker: ProgressMarker) -> Bytes {
 
 /// Encodes lines as records that are small enough to process at once. Yields each body with its
 /// number of lines.
-pub(super) fn write_chunks(
-    loki: &LokiPayload,
-    revision: u64,
-) -> impl Iterator<Item = (Bytes, u64)> {
+pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u64)> {
     let mut rest = loki.streams();
     let mut first = 0_usize;
     std::iter::from_fn(move || {
-        let mut record = StoredLines {
-            revision,
-            ..StoredLines::default()
-        };
+        let mut record = StoredLines::default();
         let mut bytes = 0;
         let mut lines = 0;
         while bytes < CHUNK_BYTES
@@ -187,10 +178,10 @@ mod tests {
             entries: vec![entry.clone(), entry],
         };
         let loki = LokiPayload::new(vec![stream]);
-        let (body, _) = write_chunks(&loki, 7).next().unwrap();
-        let reserved_field = [2 << 3, 7];
+        let (body, _) = write_chunks(&loki).next().unwrap();
+        let reserved_fields = [2 << 3, 7, (4 << 3) | 1, 7, 0, 0, 0, 0, 0, 0, 0];
 
-        for body in [body.to_vec(), [&body[..], &reserved_field[..]].concat()] {
+        for body in [body.to_vec(), [&body[..], &reserved_fields[..]].concat()] {
             assert_eq!(StoredLines::read(&body).unwrap().loki(), loki);
         }
     }

@@ -20,7 +20,7 @@ use std::{
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, Payload, QueueKey, Refusal,
-        RequestMetadata,
+        RequestMetadata, Revision,
     },
     delivery::record_of,
     graph::ComponentError,
@@ -40,7 +40,6 @@ use super::{
     line::PipelineLine,
     line_overhead,
     progress::{QueueProgress, identify_record},
-    revision::Revision,
     stored::{self, RecordProgress, StoredLines},
 };
 
@@ -61,10 +60,13 @@ pub(super) async fn run_workers(
     stop: CancellationToken,
 ) -> Result<(), ComponentError> {
     let ctx = &component.ctx;
-    let path = OutputPath::new(ctx, Arc::new(component.stages.fanout.clone()));
-    let stages = QueuedStages {
+    let outputs = RevisionOutputs {
         component: component.clone(),
         stop: stop.clone(),
+    };
+    let path = OutputPath::new(ctx, Arc::new(outputs));
+    let stages = QueuedStages {
+        component: component.clone(),
     };
     let runtime = StatefulRuntime::new(ctx, stages, component.queues.backlog.clone(), path);
     Arc::new(runtime).run(stop).await
@@ -72,7 +74,6 @@ pub(super) async fn run_workers(
 
 struct QueuedStages {
     component: Arc<Component>,
-    stop: CancellationToken,
 }
 
 /// The lines of one tenant that have been read and not forwarded.
@@ -99,8 +100,7 @@ struct ReadInput {
 
 /// Consecutive records with the same context and revision.
 struct RecordBatch {
-    /// `None` if there are no records.
-    revision: Option<Arc<Revision>>,
+    /// It has no revision if there are no records.
     context: BatchContext,
     /// The position, ID and lines of each record.
     records: Vec<(wal::Position, u64, LokiPayload)>,
@@ -127,10 +127,7 @@ impl StatefulProcessor for QueuedStages {
         queue: &wal::Queue,
     ) -> Result<TenantLines, ComponentError> {
         let component = &self.component;
-        // Lines from before a restart get their revision now, because a reload may precede their turn.
-        if queue.pending_records() > 0 && !component.queues.is_in_use() {
-            component.queues.begin_write(&component.stages, None);
-        }
+        component.queues.mark_used();
 
         let started = Instant::now();
         let joiner = LineJoiner::new(component.clone(), key.tenant.clone());
@@ -179,8 +176,6 @@ impl StatefulProcessor for QueuedStages {
             return Ok(());
         }
 
-        let Component { queues, stages, .. } = &*self.component;
-        let revision = queues.find_revision(lines.revision, entry.position, stages);
         let loki = lines.loki();
         for stream in loki.streams() {
             input.bytes += stream.entries.len() * line_overhead(stream);
@@ -196,16 +191,12 @@ impl StatefulProcessor for QueuedStages {
             Some(round)
                 if (&round.context.metadata, round.context.merging)
                     == (&context.metadata, context.merging)
-                    && round
-                        .revision
-                        .as_ref()
-                        .is_some_and(|own| own.id == revision.id) =>
+                    && round.context.revision == context.revision =>
             {
                 round.records.push(record);
                 round.arrived = arrived;
             }
             _ => input.rounds.push_back(RecordBatch {
-                revision: Some(revision),
                 context,
                 records: vec![record],
                 arrived,
@@ -235,19 +226,18 @@ impl StatefulProcessor for QueuedStages {
 
         if let Some(input) = &mut state.input {
             if let Some(round) = input.rounds.pop_front() {
-                // The WAL returns records in arrival order.
-                let known = if step.is_caught_up() {
+                // The WAL returns records in arrival order, and a later round may continue a block.
+                let known = if input.rounds.is_empty() && step.is_caught_up() {
                     now
                 } else {
                     round.arrived
                 };
-                self.forward(state, round, known, step);
+                state.forward(round, known, step);
                 return Ok(Flushed::Part);
             }
             state.input = None;
         } else if step.is_caught_up() {
             let round = RecordBatch {
-                revision: None,
                 context: BatchContext {
                     tenant: step.key().tenant.clone(),
                     metadata: state.held_metadata.clone(),
@@ -260,7 +250,7 @@ impl StatefulProcessor for QueuedStages {
                 FlushCause::Drain => now + AFTER_ALL_DEADLINES,
                 _ => now,
             };
-            self.forward(state, round, known, step);
+            state.forward(round, known, step);
         }
 
         for position in state.progress.take_obsolete_markers() {
@@ -275,42 +265,29 @@ impl StatefulProcessor for QueuedStages {
     }
 }
 
-impl QueuedStages {
+impl TenantLines {
     /// Emits the outputs of a round, and acknowledges the records that they complete.
-    fn forward(
-        &self,
-        state: &mut TenantLines,
-        round: RecordBatch,
-        known: Instant,
-        step: &mut Step,
-    ) {
+    fn forward(&mut self, round: RecordBatch, known: Instant, step: &mut Step) {
         let context = round.context.clone();
-        state.held_metadata = if state.joiner.soonest().is_none() {
+        self.held_metadata = if self.joiner.soonest().is_none() {
             context.metadata.clone()
         } else {
-            state.held_metadata.in_common(&context.metadata)
+            self.held_metadata.in_common(&context.metadata)
         };
 
-        for batch in state.process(round, known, step.queue()) {
+        for batch in self.process(round, known, step.queue()) {
             let context = BatchContext {
-                pinned: Some(batch.revision.pinned.clone()),
+                revision: Some(batch.revision),
                 ..context.clone()
             };
-            let outputs = Arc::new(RevisionOutputs {
-                revision: batch.revision,
-                component: self.component.clone(),
-                stop: self.stop.clone(),
-            });
             let output = Output::new(context, [Payload::Loki(batch.loki)]);
-            step.emit(output.with_checkpoint(batch.checkpoint).through(outputs));
+            step.emit(output.with_checkpoint(batch.checkpoint));
             for position in batch.done {
                 step.ack(position, 0, &[]);
             }
         }
     }
-}
 
-impl TenantLines {
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
     fn process(
         &mut self,
@@ -346,7 +323,7 @@ impl TenantLines {
             records.push((first..self.next, position, record_id));
         }
         let outputs = self.joiner.run(RoundInput {
-            revision: round.revision,
+            revision: round.context.revision.clone(),
             lines,
             numbers: round_start..self.next,
             sets,
@@ -391,9 +368,8 @@ impl TenantLines {
     }
 }
 
-/// The outputs of a revision, behind its rate limits.
+/// The outputs of each batch's revision, behind its rate limits.
 struct RevisionOutputs {
-    revision: Arc<Revision>,
     component: Arc<Component>,
     /// Ends the waits for rate limits, which would otherwise delay a reload.
     stop: CancellationToken,
@@ -402,27 +378,16 @@ struct RevisionOutputs {
 impl Consumer for RevisionOutputs {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let stages = &self.revision.stages;
+            let instance = match &batch.context.revision {
+                Some(revision) => self.component.instance_in(revision),
+                None => self.component.clone(),
+            };
             let staging = async {
-                stages.wait_for_limits(limit::WAIT_MAX).await?;
-                stages.outputs.consume(batch).await
+                instance.stages.wait_for_limits(limit::WAIT_MAX).await?;
+                instance.stages.outputs.consume(batch).await
             };
-            let Some(staged) = self.stop.run_until_cancelled(staging).await else {
-                return Err(Refusal::unavailable(
-                    "stopping",
-                    "the component is stopping",
-                ));
-            };
-
-            let mut staged = staged?;
-            // A full queue that a reload has disconnected must not block the lines for the current
-            // outputs. The data only moves within the WAL.
-            if self.revision.has_detached_output(&self.component.stages) {
-                for (queue, _) in &mut staged.appends {
-                    *queue = queue.unlimited();
-                }
-            }
-            Ok(staged)
+            let staged = self.stop.run_until_cancelled(staging).await;
+            staged.ok_or_else(|| Refusal::unavailable("stopping", "the component is stopping"))?
         })
     }
 }
