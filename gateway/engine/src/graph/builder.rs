@@ -92,7 +92,7 @@ pub(super) struct RuntimeEnvironment<'a> {
     pub(super) publisher: &'a ExportPublisher,
     pub(super) metrics: &'a EngineMetrics,
     pub(super) fetched: &'a FetchedById,
-    /// The import whose new content is being applied.
+    /// The node whose pending change is being applied. `None` in a reload.
     pub(super) waiting: Option<&'a Arc<str>>,
     /// Whether the configuration or a module has changed, and not only a discovered value.
     pub(super) is_configuration_change: bool,
@@ -122,7 +122,8 @@ pub(super) type Ready = HashMap<Arc<str>, Box<GraphNode>>;
 
 /// A graph node that is ready to start.
 pub(super) enum PreparedNode {
-    /// Unchanged, although its block may have moved and an import may have new content.
+    /// Unchanged, although its block may have moved and an import or a data file may have new
+    /// content.
     Kept(PlannedNode, Option<Value>),
     /// A component that keeps running with new arguments.
     Updated(PlannedNode, Box<dyn ErasedArguments>, ComponentUpdate),

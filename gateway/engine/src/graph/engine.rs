@@ -1,6 +1,7 @@
 //! Loads configurations and keeps the graph running.
 
 mod change;
+mod data_files;
 mod detail;
 mod draining;
 mod follow;

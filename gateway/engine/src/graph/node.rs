@@ -32,7 +32,7 @@ pub(super) struct GraphNode {
     pub(super) work: Option<NodeRuntime>,
     /// Whether its inputs have changed in a way that needs a graph change.
     pub(super) stale: bool,
-    /// An import's new content that has not been applied yet.
+    /// The new content of an import or a data file that has not been applied yet.
     pub(super) candidate: Option<Value>,
     /// Whether its arguments depend on discovery that has no result yet.
     pub(super) has_pending_arguments: bool,

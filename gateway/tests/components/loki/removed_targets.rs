@@ -313,6 +313,86 @@ async fn changed_module_stops_a_removed_target() {
     agent.assert_each_line_arrives_once(gateway, &after).await;
 }
 
+/// Configurations that take their targets and an argument of a stage from `DIR/module.alloy`.
+fn data_file_configs() -> [String; 3] {
+    let file = r#"local.file "apps" {
+        filename = "DIR/module.alloy"
+        detector = "poll"
+        poll_frequency = "50ms"
+    }
+    "#;
+    let value = |key: &str| format!("encoding.from_json(local.file.apps.content)[{key:?}]");
+    let stage = format!(
+        "stage.drop {{ expression = {} }}\nstage.tenant",
+        value("drop")
+    );
+    let pipeline = PIPELINE.replace("stage.tenant", &stage);
+    let sources = [
+        (
+            STATIC,
+            r#"[{__path__ = "DIR/job.txt"}, {__path__ = "DIR/web.txt"}]"#,
+        ),
+        (MATCHED, r#"[{__path__ = "DIR/*.txt"}]"#),
+        (FOREACH, "discovery.relabel.all.output"),
+    ];
+    sources.map(|(source, targets)| {
+        assert!(source.contains(targets), "{targets}");
+        let source = source.replace(targets, &value("targets"));
+        format!("{file}{}{pipeline}", source.replace("DISCOVERY", ""))
+    })
+}
+
+fn data_file(app: &str, drop: &str) -> String {
+    json!({"targets": [{"__path__": format!("DIR/{app}.txt")}], "drop": drop}).to_string()
+}
+
+#[tokio::test]
+async fn data_file_that_also_changes_a_stage_stops_a_removed_target() {
+    let (before, after) = (data_file("job", "one"), data_file("web", "two"));
+    for config in data_file_configs() {
+        let (agent, gateway) = BlockedAgent::start(&config, &before).await;
+        agent.replace_file("module.alloy", &agent.expand(&after));
+        agent.assert_reader_stops(&gateway, &config).await;
+        agent.replace_file("module.alloy", &agent.expand(&before));
+        agent.assert_each_line_arrives_once(gateway, &config).await;
+    }
+}
+
+#[tokio::test]
+async fn data_file_that_changes_only_targets_acts_as_discovery() {
+    for config in data_file_configs() {
+        let (agent, gateway) = BlockedAgent::start(&config, &data_file("job", "one")).await;
+        agent.replace_file("module.alloy", &agent.expand(&data_file("web", "one")));
+        agent.delete_target().await;
+        agent.assert_each_line_arrives_once(gateway, &config).await;
+    }
+}
+
+#[tokio::test]
+async fn reload_applies_the_content_of_a_data_file_that_was_rejected() {
+    let [config, ..] = data_file_configs();
+    let (agent, gateway) = BlockedAgent::start(&config, &data_file("job", "one")).await;
+    let nested = json!({"targets": {"logs": [{"__path__": "DIR/web.txt"}]}, "drop": "two"});
+    agent.replace_file("module.alloy", &agent.expand(&nested.to_string()));
+    eventually(async || gateway.log().contains("failed to apply a change")).await;
+
+    let config = config.replace(r#"["targets"]"#, r#"["targets"]["logs"]"#);
+    agent.reload(&gateway, &config).await;
+    agent.assert_reader_stops(&gateway, &config).await;
+    gateway.end().await.unwrap();
+}
+
+#[tokio::test]
+async fn discovery_that_also_changes_a_stage_is_no_reload() {
+    let stage = "stage.static_labels { values = {all = encoding.to_json({targets = discovery.relabel.all.output})} }
+        stage.label_drop { values = [\"all\"] }
+        stage.tenant";
+    let (_, config) = edited(DISCOVERED, ("stage.tenant", stage));
+    let (agent, gateway) = BlockedAgent::start(&config, "").await;
+    agent.delete_target().await;
+    agent.assert_each_line_arrives_once(gateway, &config).await;
+}
+
 #[tokio::test]
 async fn target_that_stays_loses_and_repeats_no_line() {
     for (source, edit) in [

@@ -38,9 +38,12 @@ impl GraphBuilder<'_> {
             let change = existing.prepare_change(&node, &*arguments, is_discovery_pending);
             match change {
                 Ok(NodeChange::Keep) => {
-                    self.exports
-                        .insert(node.id.clone(), existing.exports.clone());
-                    return self.prepared.push(PreparedNode::Kept(node, None));
+                    // A reload may be what a data file's rejected content needs.
+                    let is_due = environment.waiting.is_none_or(|id| *id == node.id);
+                    let content = existing.candidate.clone().filter(|_| is_due);
+                    let exports = content.as_ref().unwrap_or(&existing.exports);
+                    self.exports.insert(node.id.clone(), exports.clone());
+                    return self.prepared.push(PreparedNode::Kept(node, content));
                 }
                 Ok(NodeChange::Update(mut update)) => {
                     if environment.is_configuration_change {

@@ -1,5 +1,5 @@
 //! Applies graph changes that no reload triggered: new items in a `foreach`, new content in a
-//! module, or a new listen address.
+//! module or a data file, or a new listen address.
 //!
 //! The whole configuration is evaluated again with the new value. If that fails, only the node's
 //! health changes, and it is retried after every other change and periodically.
@@ -77,7 +77,7 @@ impl Engine {
                         replaced = changed.replaced.len(),
                         stopped = changed.stopped.len(),
                         kept = changed.unchanged,
-                        "components updated after a module, foreach collection or listen address changed"
+                        "components updated after a module, data file, foreach collection or listen address changed"
                     );
                     return true;
                 }

@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use syntax::{Diagnostics, Object, Value};
 
-use super::{Engine, Nodes, revisions::has_full_revisions};
+use super::{Engine, Nodes, data_files::may_act_as_reload, revisions::has_full_revisions};
 use crate::boxed;
 use crate::graph::{
     Definition, Health,
@@ -42,6 +42,7 @@ impl Engine {
         } = published;
         self.metrics.waited(published_at);
 
+        let is_reconfiguring = may_act_as_reload(nodes, &id);
         let Some(node) = nodes.get_mut(&id) else {
             return;
         };
@@ -51,8 +52,11 @@ impl Engine {
         }
 
         node.has_outdated_exports = false;
-        if matches!(node.planned.kind, BlockKind::Import(_)) {
-            self.stage_module(node, exports);
+        if is_reconfiguring
+            || node.candidate.is_some()
+            || matches!(node.planned.kind, BlockKind::Import(_))
+        {
+            self.stage_content(node, exports);
         } else if node.exports != exports || node.has_pending_exports != is_pending {
             node.has_pending_exports = is_pending;
             node.exports = exports;
@@ -60,12 +64,12 @@ impl Engine {
         }
     }
 
-    /// Records an import's new content as a pending change.
-    fn stage_module(&self, node: &mut GraphNode, content: Value) {
+    /// Records the new content of an import or a data file as a pending change.
+    fn stage_content(&self, node: &mut GraphNode, content: Value) {
         if node.exports == content {
             // The content has changed back.
             node.candidate = None;
-            node.health.evaluated(Health::healthy("module updated"));
+            node.health.evaluated(Health::healthy("content updated"));
         } else {
             node.candidate = Some(content);
             self.changed.notify_one();
@@ -77,6 +81,8 @@ impl Engine {
         let _evaluating = self.metrics.evaluating();
         let mut dirty = HashSet::from([changed.clone()]);
         let mut may_change_routes = false;
+        let mut has_new_consumer = false;
+        let instance = |node: &GraphNode| node.work.as_ref().map(|runtime| runtime.number);
         for index in 0..nodes.len() {
             let planned = &nodes[index].planned;
             if !planned.needs().any(|id| dirty.contains(id)) {
@@ -86,9 +92,11 @@ impl Engine {
             let was_pending = nodes[index].is_pending();
             may_change_routes |=
                 nodes[index].takes_data() || !nodes[index].listen_addresses().is_empty();
+            let previous = instance(&nodes[index]);
             match self.evaluate(nodes, index) {
                 Ok(has_new_exports) => {
                     let node = &mut nodes[index];
+                    has_new_consumer |= instance(node) != previous && node.takes_data();
                     node.has_pending_arguments = has_pending_arguments;
                     if has_new_exports || node.is_pending() != was_pending {
                         dirty.insert(node.planned.id.clone());
@@ -106,8 +114,11 @@ impl Engine {
         let definition = nodes
             .get(changed)
             .and_then(|node| node.planned.definition());
-        if may_change_routes && !definition.is_some_and(|it| it.exports_targets()) {
+        may_change_routes &= !definition.is_some_and(|it| it.exports_targets());
+        if may_change_routes || has_new_consumer {
             self.refresh_revisions(nodes);
+        }
+        if may_change_routes {
             self.announce_routes(nodes);
         }
     }
@@ -232,6 +243,7 @@ impl Engine {
             return Ok(self.record_change(node, true));
         }
         node.stale = false;
+        node.candidate = None;
 
         node.has_pending_exports = instance.has_pending_exports();
         let exports = instance.exports();

@@ -7,6 +7,7 @@ use syntax::{Diagnostic, Diagnostics, SourceFile, Span};
 
 use super::{
     BindPolicy, Engine, EngineState, NodeKind, Nodes,
+    data_files::acts_as_reload,
     listeners::ListenerChanges,
     readers::{ReaderChange, ReaderPause},
 };
@@ -96,6 +97,7 @@ impl Engine {
         let mut sockets = ReservedSockets::default();
         let mut fetched = FetchedById::new();
         let mut ready = Ready::new();
+        let mut is_reload = files.is_some();
         for _ in 0..PASSES_MAX {
             let mut state = self.state.lock().await;
             if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(GraphNode::waits)) {
@@ -103,13 +105,18 @@ impl Engine {
                 return Ok(ReloadSummary::default());
             }
 
-            let is_configuration = files.is_some() || changes_module(&state.nodes, waiting);
+            let is_configuration = is_reload || changes_module(&state.nodes, waiting);
             let files = files.clone().unwrap_or_else(|| state.files.clone());
             let plan =
                 self.prepare_graph(&state, &files, &fetched, ready, waiting, is_configuration)?;
             let (prepared, fetches, warnings) = plan;
             let listeners = ListenerChanges::new(&state.nodes, &prepared, policy);
-            if fetches.is_empty() && listeners == bound {
+            // A data file's change needs another pass, in which suppliers export their targets at once.
+            let becomes_reload = !is_configuration
+                && fetches.is_empty()
+                && waiting.is_some_and(|id| acts_as_reload(&state.nodes, &prepared, id));
+            is_reload |= becomes_reload;
+            if fetches.is_empty() && listeners == bound && !becomes_reload {
                 let revisions = self.prepare_revisions(&prepared, &state.nodes)?;
                 let pause = is_configuration.then(|| ReaderPause::begin(&state, &prepared));
                 let pause = OptionFuture::from(pause).await;
@@ -237,7 +244,7 @@ impl Engine {
                         }
                         node.exports = content;
                         node.candidate = None;
-                        let health = Health::healthy("module updated");
+                        let health = Health::healthy("content updated");
                         node.health.evaluated(health);
                     }
                     summary.unchanged += 1;

@@ -5,6 +5,8 @@
 //! | stays | checks its targets, if they may have changed | continues |
 //! | is removed | stops | reads its logs to their end |
 //! | still reads a removed `foreach` item | stops if the `foreach` selects other logs | continues |
+//!
+//! A [data file](super::data_files) that also alters a processor counts as configuration.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
