@@ -47,7 +47,7 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
     cluster::StateTransfer,
     graph::{self, ComponentContext, ComponentError, Fanout},
-    stateful::CALL_INTERVAL,
+    stateful::{CALL_INTERVAL, OutputPath, StatefulRuntime, TenantStates},
 };
 use support::clock;
 use tokio_util::sync::CancellationToken;
@@ -55,7 +55,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::arguments::Arguments;
 use self::{
     continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics, presence::Presence,
-    store::TenantStores, worker::TenantWorker,
+    transfer::GroupTransfer, worker::TenantWorker,
 };
 use crate::{MetricsReceiver, ReceiverExports, fanout};
 
@@ -77,7 +77,7 @@ pub struct Component {
 
 #[derive(Default)]
 struct ReloadState {
-    stores: Arc<TenantStores>,
+    tenants: Arc<TenantStates<TenantWorker>>,
     history: SplitHistory,
     presence: OnceLock<Arc<Presence>>,
 }
@@ -86,9 +86,7 @@ struct ReloadState {
 struct Aggregator {
     component: Arc<Component>,
     continuity: Continuity,
-    stores: Arc<TenantStores>,
     presence: Arc<Presence>,
-    stop: CancellationToken,
 }
 
 impl graph::Component for Component {
@@ -131,23 +129,24 @@ impl graph::Component for Component {
         let presence = self.state.presence.get_or_init(|| Arc::new(stored)).clone();
         presence.set_delay(self.timing.delay);
 
-        let aggregator = Arc::new(Aggregator {
+        let aggregator = Aggregator {
             component: self.clone(),
             continuity: Continuity::open(&self.ctx, self.rules.ids())?,
-            stores: self.state.stores.clone(),
             presence,
-            stop: stop.clone(),
-        });
+        };
+        let backlog = self.queues.backlog.clone();
+        let output = OutputPath::new(&self.ctx, Arc::new(self.outputs.clone()));
+        let runtime = StatefulRuntime::new(&self.ctx, aggregator, backlog, output);
+        let runtime = Arc::new(runtime.keeping(self.state.tenants.clone()));
         // Open windows need a worker even if their tenant sends nothing more.
-        for tenant in journal::list_tenants(&self.ctx) {
-            if let Err(refusal) = self.queues.open(&tenant).await {
-                tracing::warn!(component = %self.ctx.id(), %tenant, "failed to resume aggregation: {refusal}");
+        for key in journal::list_queues(&self.ctx) {
+            if let Err(refusal) = runtime.backlog().open(&key).await {
+                tracing::warn!(component = %self.ctx.id(), tenant = %key.tenant, "failed to resume aggregation: {refusal}");
             }
         }
 
-        let workers = self.queues.backlog.run(stop, |key, queue, idle| {
-            TenantWorker::run(aggregator.clone(), key, queue, idle)
-        });
+        let aggregator = runtime.processor();
+        let workers = runtime.run(stop);
         let Some(transfer) = &self.transfer else {
             aggregator.presence.resume_alone(aggregator.presence.now());
             return workers.await;
@@ -156,9 +155,10 @@ impl graph::Component for Component {
         let cluster = self.ctx.services().cluster();
         let _handler = cluster.register_handler(self.ctx.id(), self.queues.clone());
         let heartbeat = Box::pin(aggregator.track_presence());
+        let groups = Arc::new(GroupTransfer(runtime.clone()));
         tokio::select! {
             result = workers => result,
-            _ = async { tokio::join!(Box::pin(transfer.run(aggregator.clone())), heartbeat) } => Ok(()),
+            _ = async { tokio::join!(Box::pin(transfer.run(groups)), heartbeat) } => Ok(()),
         }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, Payload,
-        PrometheusPayload, Refusal, RefusalCause, Signal, StagedWrites, Tenant,
+        PrometheusPayload, QueueKey, Refusal, RefusalCause, Signal, StagedWrites, Tenant,
     },
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     graph::ComponentContext,
@@ -17,7 +17,7 @@ use protos::prometheus::{Written, series};
 use support::clock;
 
 pub(super) struct EntryQueues {
-    pub(super) backlog: InputBacklog,
+    pub(super) backlog: Arc<InputBacklog>,
     intake: Intake,
     cluster: ClusterNode,
 }
@@ -25,7 +25,8 @@ pub(super) struct EntryQueues {
 impl EntryQueues {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
-            backlog: InputBacklog::new(ctx.clone()),
+            // Windows close by the records' times, which must follow the clock of `corten test`.
+            backlog: Arc::new(InputBacklog::new(ctx.clone()).with_clock(clock::now)),
             intake: Intake::behind_backlog(ctx),
             cluster: ctx.services().cluster().clone(),
         }
@@ -37,15 +38,9 @@ impl EntryQueues {
         entries: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
-        let mut staged = self
-            .backlog
+        self.backlog
             .stage_as(Signal::Metrics, context, entries, items)
-            .await?;
-        for (_, record) in &mut staged.appends {
-            // Windows close by this time, so it must follow the simulated clock of `corten test`.
-            record.accepted_at = clock::now();
-        }
-        Ok(staged)
+            .await
     }
 
     /// Unless a full owner withdraws, its entries fill the outboxes of all other nodes. It returns
@@ -54,13 +49,6 @@ impl EntryQueues {
         if refusal.has_cause(RefusalCause::WalFull) {
             self.cluster.report_wal_full(true);
         }
-    }
-
-    /// Opens a tenant's queue, which starts its worker.
-    pub(super) async fn open(&self, tenant: &Tenant) -> Result<(), Refusal> {
-        self.stage(&context_of(tenant), Bytes::new(), 0)
-            .await
-            .map(drop)
     }
 }
 
@@ -99,6 +87,11 @@ impl PeerHandler for EntryQueues {
                 .inspect_err(|refusal| self.withdraw_if_full(refusal))
         })
     }
+}
+
+pub(super) fn queue_key(tenant: Tenant) -> QueueKey {
+    let signal = Signal::Metrics;
+    QueueKey { signal, tenant }
 }
 
 pub(super) fn context_of(tenant: &Tenant) -> BatchContext {

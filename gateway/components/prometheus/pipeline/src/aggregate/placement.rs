@@ -19,11 +19,9 @@ pub(super) fn is_in_ring(owners: &OwnershipSnapshot) -> bool {
 }
 
 /// The ring under which one step of a worker runs.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Placement {
     owners: Option<Arc<OwnershipSnapshot>>,
-    /// Makes the next owners deliver their outputs after those of this step.
-    _lease: OwnershipLease,
 }
 
 impl Placement {
@@ -65,10 +63,10 @@ impl Placement {
 
 impl Aggregator {
     /// Returns `None` while input must stay in the WAL: state is moving, or this node has no quorum
-    /// or is paused.
-    pub(super) fn placement(&self) -> Option<Placement> {
+    /// or is paused. The lease makes the next owners deliver their outputs after those of this step.
+    pub(super) fn placement(&self) -> Option<(Placement, OwnershipLease)> {
         let Some(transfer) = &self.component.transfer else {
-            return Some(Placement::default());
+            return Some(Default::default());
         };
         let services = self.component.ctx.services();
         let updates = services.cluster().owners();
@@ -86,10 +84,8 @@ impl Aggregator {
             services.shutdown().is_draining()
         };
         let is_current = Arc::ptr_eq(&owners, &updates.borrow());
-        (is_ready && is_current && !self.is_paused()).then_some(Placement {
-            owners: Some(owners),
-            _lease: lease,
-        })
+        let owners = Some(owners);
+        (is_ready && is_current && !self.is_paused()).then_some((Placement { owners }, lease))
     }
 
     /// Must precede emitting outputs, which supersedes the groups of all nodes outside the ring.

@@ -1,10 +1,11 @@
 //! Writes the heartbeat and, after an absence, requests the other members' reports.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
+use bytes::Bytes;
 use engine::{
-    batch::{MemoryReservation, RequestMetadata, Signal, Tenant},
-    cluster::{ClusterStatus, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::{Refusal, Signal},
+    cluster::{ClusterStatus, Json, PeerService, RequestMemory},
     graph::Health,
 };
 use futures::future::join_all;
@@ -19,14 +20,15 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl PeerHandler for Presence {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let report = self.report_to(&String::from_utf8_lossy(&request.body), self.now());
-        let ack = PeerAck {
-            message: serde_json::to_string(&report).ok(),
-            ..PeerAck::default()
-        };
-        Box::pin(async move { Ok(ack) })
+impl PeerService for Presence {
+    const NAME: &'static str = "presence of ";
+    const WIRE_SIGNAL: Signal = Signal::Metrics;
+    type Request = Bytes;
+    type Response = Json<PresenceReport>;
+
+    async fn respond(&self, member: Bytes, _: RequestMemory) -> Result<Self::Response, Refusal> {
+        let member = String::from_utf8_lossy(&member);
+        Ok(Json(self.report_to(&member, self.now())))
     }
 }
 
@@ -34,8 +36,7 @@ impl Aggregator {
     /// Runs until it is dropped.
     pub(super) async fn track_presence(&self) {
         let cluster = self.component.ctx.services().cluster();
-        let _handler =
-            cluster.register_handler(&self.presence_handler_name(), self.presence.clone());
+        let _handler = cluster.serve(self.component.ctx.id(), self.presence.clone());
 
         let mut was_member = false;
         while let Some(status) = cluster.status() {
@@ -65,7 +66,8 @@ impl Aggregator {
                 self.presence
                     .record_heartbeat(members.len().max(1), self.presence.now());
             }
-            if was_member && !is_member && self.stores.are_empty() {
+            let tenants = &self.component.state.tenants;
+            if was_member && !is_member && tenants.all(|worker| worker.store.table.is_empty()) {
                 self.presence.record_handoff(self.presence.now());
             }
             was_member |= is_member;
@@ -109,26 +111,9 @@ impl Aggregator {
     }
 
     async fn request_report(&self, me: &str, peer: &str) -> Option<PresenceReport> {
-        let request = PeerRequest {
-            component: self.presence_handler_name(),
-            signal: Signal::Metrics,
-            tenant: Tenant::default(),
-            metadata: RequestMetadata::default(),
-            client: None,
-            ring: None,
-            otlp: None,
-            revision: None,
-            body: me.to_owned().into(),
-        };
-        let cluster = self.component.ctx.services().cluster();
-        let ack = timeout(REPORT_TIMEOUT, cluster.send(peer, request))
-            .await
-            .ok()?
-            .ok()?;
-        serde_json::from_str(&ack.message?).ok()
-    }
-
-    fn presence_handler_name(&self) -> String {
-        format!("presence of {}", self.component.ctx.id())
+        let ctx = &self.component.ctx;
+        let cluster = ctx.services().cluster();
+        let call = cluster.call::<Presence>(peer, ctx.id(), me.to_owned().into());
+        Some(timeout(REPORT_TIMEOUT, call).await.ok()?.ok()?.0)
     }
 }

@@ -1,111 +1,113 @@
 //! Moves groups to their new owners. Their queued input follows through the outbox.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use aggregate::GroupKey;
 use engine::{
     batch::{Refusal, Tenant},
     cluster::{KeyedState, StateChunk, StateExport, TransferError},
-    graph::ComponentError,
+    stateful::{MovableProcessor, StatefulRuntime, Step},
 };
-use futures::{StreamExt, future::BoxFuture, stream};
+use futures::future::BoxFuture;
 use support::clock;
 use tokio::time::timeout;
 
-use super::{Aggregator, journal, placement::ring_key};
-
-/// How many tenants are exported at once, so that their commits share fsyncs.
-const CONCURRENT_TENANTS: usize = 8;
+use super::{Aggregator, input::queue_key, placement::ring_key, worker::TenantWorker};
 
 /// How long an import waits for superseded groups to be discarded, because they could win over it.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl KeyedState for Aggregator {
+pub(super) struct GroupTransfer(pub(super) Arc<StatefulRuntime<Aggregator>>);
+
+impl KeyedState for GroupTransfer {
     fn export(&self, export: StateExport) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if !self.wait_until_resumed().await {
-                return;
+            if self.0.processor().wait_until_resumed().await {
+                self.0.export(&export).await;
             }
-
-            let ctx = &self.component.ctx;
-            let tenants: HashSet<_> = journal::list_tenants(ctx)
-                .into_iter()
-                .chain(self.stores.tenants())
-                .collect();
-
-            let export = &export;
-            let export_tenant = |tenant: Tenant| async move {
-                if let Err(error) = self.export_tenant(&tenant, export).await {
-                    tracing::warn!(component = %ctx.id(), %tenant, "failed to hand off aggregates: {error}");
-                }
-            };
-            stream::iter(tenants)
-                .for_each_concurrent(CONCURRENT_TENANTS, export_tenant)
-                .await;
         })
     }
 
     fn import(&self, chunk: StateChunk) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
-            let refuse = |error: ComponentError| Refusal::unavailable("peer", error.to_string());
-            let _ = timeout(RESUME_TIMEOUT, self.wait_until_resumed()).await;
-            self.component.queues.open(&chunk.tenant).await?;
-            let mut store = self.lock_store(&chunk.tenant).await.map_err(refuse)?;
-            // An idle tenant can be released until its store is locked.
-            self.component.queues.open(&chunk.tenant).await?;
-
-            let flush = store.table.import(&chunk.body, clock::milliseconds());
-            store.stage(flush.map_err(|error| refuse(error.into()))?);
-            store.commit(&self.component).await
+            let _ = timeout(RESUME_TIMEOUT, self.0.processor().wait_until_resumed()).await;
+            let key = queue_key(chunk.tenant);
+            let imported = self.0.update(&key, |aggregator, worker, step| {
+                let store = &mut worker.store;
+                store.refresh(aggregator, step);
+                let flush = store.table.import(&chunk.body, clock::milliseconds())?;
+                store.save(flush, step);
+                Ok(())
+            });
+            imported.await
         })
     }
 }
 
-impl Aggregator {
-    /// The store is unlocked during each send, because the receiver may be exporting to this node.
-    /// The groups cannot change in the meantime: workers touch only those that this node owns.
-    async fn export_tenant(
+/// One tenant's part of an export. Its groups cannot change during a send, because workers touch
+/// only those that this node owns.
+pub(super) struct GroupExport {
+    tenant: Tenant,
+    /// The groups that are still to be sent, by their new owner.
+    remaining: BTreeMap<String, Vec<GroupKey>>,
+    in_flight: Vec<GroupKey>,
+}
+
+impl MovableProcessor for Aggregator {
+    type Export = GroupExport;
+
+    fn begin_export(
         &self,
-        tenant: &Tenant,
+        worker: &mut TenantWorker,
         export: &StateExport,
-    ) -> Result<(), ComponentError> {
-        let mut by_owner: BTreeMap<&str, Vec<GroupKey>> = BTreeMap::new();
-        for key in self.lock_store(tenant).await?.table.keys() {
+        step: &mut Step,
+    ) -> GroupExport {
+        worker.store.refresh(self, step);
+        let mut remaining: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for key in worker.store.table.keys() {
             if let Some(owner) = export.new_owner(ring_key(key)) {
-                by_owner.entry(owner).or_default().push(key);
+                remaining.entry(owner.to_owned()).or_default().push(key);
             }
         }
-
-        for (owner, mut remaining) in by_owner {
-            while !remaining.is_empty() {
-                let mut keys = Vec::new();
-                let mut body = Vec::new();
-                let store = self.lock_store(tenant).await?;
-                while body.len() < StateChunk::BYTES
-                    && let Some(key) = remaining.pop()
-                {
-                    store.table.export(key, &mut body);
-                    keys.push(key);
-                }
-                drop(store);
-
-                let result = export
-                    .send(owner, StateChunk::new(tenant.clone(), body.into()))
-                    .await;
-                if result == Err(TransferError::RingChanged) {
-                    return Ok(());
-                }
-                // After a failure the owner restarts the totals, so these are outdated either way.
-                self.lock_store(tenant).await?.remove(&keys);
-            }
+        GroupExport {
+            tenant: step.key().tenant.clone(),
+            remaining,
+            in_flight: Vec::new(),
         }
-        Ok(self
-            .lock_store(tenant)
-            .await?
-            .commit(&self.component)
-            .await?)
+    }
+
+    fn next_chunk(
+        &self,
+        worker: &mut TenantWorker,
+        export: &mut GroupExport,
+    ) -> Option<(String, StateChunk)> {
+        export.remaining.retain(|_, keys| !keys.is_empty());
+        let (owner, keys) = export.remaining.iter_mut().next()?;
+        let mut body = Vec::new();
+        while body.len() < StateChunk::BYTES
+            && let Some(key) = keys.pop()
+        {
+            worker.store.table.export(key, &mut body);
+            export.in_flight.push(key);
+        }
+        let chunk = StateChunk::new(export.tenant.clone(), body.into());
+        Some((owner.clone(), chunk))
+    }
+
+    fn end_chunk(
+        &self,
+        worker: &mut TenantWorker,
+        export: &mut GroupExport,
+        result: Result<(), TransferError>,
+        step: &mut Step,
+    ) {
+        let sent = std::mem::take(&mut export.in_flight);
+        worker.store.refresh(self, step);
+        if result == Err(TransferError::RingChanged) {
+            export.remaining.clear();
+        } else {
+            // After a failure the owner restarts the totals, so these are outdated either way.
+            worker.store.remove(&sent, step);
+        }
     }
 }

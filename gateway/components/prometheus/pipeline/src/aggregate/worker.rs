@@ -3,40 +3,30 @@
 //! A record is acknowledged when all of its entries are in saved groups or in their owners' WALs.
 
 use std::{
-    collections::BTreeMap,
-    sync::Arc,
+    collections::{BTreeMap, VecDeque},
     time::{Duration, UNIX_EPOCH},
 };
 
-use aggregate::{Arrival, SampleCounts, partition};
+use aggregate::{Arrival, GroupKey, SampleCounts, partition};
 use engine::{
-    batch::{QueueKey, Refusal, RequestMetadata},
-    delivery::body_of,
-    graph::ComponentError,
+    batch::QueueKey,
+    graph::{ComponentError, ErrorContext},
     ledger::AGGREGATED,
-    stateful::{Outbox, Shard},
+    stateful::{FlushCause, Flushed, QueuedRecord, Shard, StatefulProcessor, Step},
 };
 use protos::StateCharge;
 use support::clock;
-use tokio::{
-    sync::Notify,
-    task::yield_now,
-    time::{Instant, sleep_until},
-};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
 use super::{
-    Aggregator, TICK,
+    Aggregator, Component, TICK,
     metrics::GaugeShare,
     placement::{Placement, ring_key},
-    store::GroupStore,
+    store::{GroupBatch, GroupStore},
 };
 
 /// The tick during a shutdown, and while waiting for the cluster.
 const FAST_TICK: Duration = Duration::from_millis(100);
-
-/// The most compressed bytes to ingest without yielding.
-const STEP_BYTES: usize = 256 << 10;
 
 /// Above this many bytes of ingested records, groups are saved early.
 const UNACKED_BYTES_MAX: u64 = 1 << 30;
@@ -53,8 +43,6 @@ struct UnackedRecord {
     accepted_at: i64,
     bytes: u64,
     counts: SampleCounts,
-    forwarded: u64,
-    shards_in_outbox: usize,
 }
 
 /// When a worker runs its next tick if no event wakes it earlier.
@@ -68,202 +56,190 @@ enum WakeTime {
     Never,
 }
 
+/// The work that is left of a flush.
+#[derive(Default)]
+struct FlushPlan {
+    /// The time up to which input has been ingested.
+    now: i64,
+    to_emit: VecDeque<GroupBatch>,
+    /// The groups to save even if they emit nothing.
+    to_save: Option<Vec<GroupKey>>,
+}
+
+/// The state of one tenant. It survives reloads.
 pub(super) struct TenantWorker {
-    aggregator: Arc<Aggregator>,
-    key: QueueKey,
-    reader: wal::Reader,
-    /// A record that has been read and not ingested.
-    next_entry: Option<wal::Entry>,
+    pub(super) store: GroupStore,
     unacked: BTreeMap<u64, UnackedRecord>,
-    outbox: Outbox,
     /// When the last ingested record was accepted.
     replay_time: i64,
-    /// The fingerprint of the last step's ring.
-    ring: Option<u64>,
+    /// The ring of the last step.
+    placement: Option<Placement>,
+    plan: FlushPlan,
     next_tick: Instant,
     wake_time: WakeTime,
     /// Whether the worker has skipped ticks, and has ingested nothing since.
     has_slept: bool,
-    store_changed: Arc<Notify>,
-    /// Whether the last commit was refused.
-    is_blocked: bool,
-    /// The estimated memory of the samples that have been ingested since then.
+    /// The estimated memory of the samples that have been ingested while outputs are refused.
     blocked_bytes: usize,
     blocked_charge: StateCharge,
     input_series: GaugeShare,
     output_series: GaugeShare,
 }
 
-impl TenantWorker {
-    /// Runs until the component stops, or until the queue is `idle` and all groups have expired.
-    pub(super) async fn run(
-        aggregator: Arc<Aggregator>,
-        key: QueueKey,
-        queue: wal::Queue,
-        idle: CancellationToken,
-    ) -> Result<(), ComponentError> {
-        let component = &aggregator.component;
-        let store_changed = aggregator.lock_store(&key.tenant).await?.changed.clone();
-        let mut worker = Self {
-            aggregator: aggregator.clone(),
-            reader: queue.reader()?,
-            next_entry: None,
+impl StatefulProcessor for Aggregator {
+    type State = TenantWorker;
+
+    async fn restore(
+        &self,
+        key: &QueueKey,
+        _: &wal::Queue,
+    ) -> Result<TenantWorker, ComponentError> {
+        let component = &self.component;
+        let tenant = &key.tenant;
+        let store = GroupStore::open(component, key).await.context(format!(
+            "failed to load the aggregates of tenant \"{tenant}\""
+        ))?;
+        Ok(TenantWorker {
+            store,
             unacked: BTreeMap::new(),
-            outbox: Outbox::new(&component.ctx, &key),
             replay_time: 0,
-            ring: None,
+            placement: None,
+            plan: FlushPlan::default(),
             next_tick: Instant::now(),
             wake_time: WakeTime::NextTick,
             has_slept: false,
-            store_changed,
-            is_blocked: false,
             blocked_bytes: 0,
-            blocked_charge: component.ctx.state_charge(&key.tenant),
+            blocked_charge: component.ctx.state_charge(tenant),
             input_series: GaugeShare::new(&component.metrics.input_series),
             output_series: GaugeShare::new(&component.metrics.output_series),
-            key,
-        };
-
-        while !aggregator.stop.is_cancelled() {
-            worker.step().await?;
-            if idle.is_cancelled()
-                && worker.unacked.is_empty()
-                && aggregator.stores.close_if_empty(&worker.key.tenant)
-            {
-                return Ok(());
-            }
-            worker.wait(&idle).await?;
-        }
-
-        let mut store = aggregator.lock_store(&worker.key.tenant).await?;
-        worker.record_commit(store.checkpoint(component).await);
-        worker.acknowledge(&mut store).await
+        })
     }
 
-    async fn wait(&mut self, idle: &CancellationToken) -> Result<(), ComponentError> {
-        yield_now().await;
-        let shutdown = self.aggregator.component.ctx.services().shutdown();
-        let deadline = match std::mem::take(&mut self.wake_time) {
-            WakeTime::NextTick => Some(self.next_tick),
-            WakeTime::At(time) => Some(time.max(self.next_tick)),
-            WakeTime::Never => None,
-        };
-        let is_sleeping = deadline != Some(self.next_tick);
-        self.has_slept |= is_sleeping;
-
-        tokio::select! {
-            biased;
-            () = self.aggregator.stop.cancelled() => {}
-            shards = self.outbox.next_delivered() => {
-                for shard in shards? {
-                    let record = self.unacked.entry(shard.sequence).or_default();
-                    record.shards_in_outbox -= 1;
-                    record.forwarded += shard.items;
-                }
-            }
-            entry = self.reader.next(), if self.next_entry.is_none() => self.next_entry = Some(entry?),
-            () = sleep_until(deadline.unwrap_or(self.next_tick)), if deadline.is_some() => {}
-            () = self.store_changed.notified(), if is_sleeping => {}
-            () = shutdown.draining(), if is_sleeping && !self.unacked.is_empty() => {}
-            () = idle.cancelled(), if deadline.is_none() => {}
-        }
-        Ok(())
+    fn start(&self, worker: &mut TenantWorker, _: &mut Step) {
+        worker.unacked.clear();
+        worker.replay_time = 0;
+        worker.placement = None;
+        worker.next_tick = Instant::now();
+        worker.wake_time = WakeTime::NextTick;
+        worker.has_slept = false;
     }
 
-    async fn step(&mut self) -> Result<(), ComponentError> {
-        let mut store = self.aggregator.lock_store(&self.key.tenant).await?;
-        let Some(placement) = self.aggregator.placement() else {
-            store.receiving_since = clock::milliseconds();
-            self.next_tick = Instant::now() + FAST_TICK;
-            return Ok(());
+    fn begin_step(&self, worker: &mut TenantWorker, step: &mut Step) -> bool {
+        worker.has_slept |= self.next_deadline(worker) != Some(worker.next_tick);
+        worker.wake_time = WakeTime::NextTick;
+        worker.store.refresh(self, step);
+        let Some((placement, lease)) = self.placement() else {
+            worker.store.receiving_since = clock::milliseconds();
+            worker.next_tick = Instant::now() + FAST_TICK;
+            return false;
         };
+        step.hold(lease);
+
+        match step.refusal() {
+            Some(refusal) if self.component.transfer.is_some() => {
+                self.component.queues.withdraw_if_full(refusal);
+                // The refused outputs are about to be retried.
+                self.record_aggregation(&placement);
+            }
+            Some(_) => {}
+            None => worker.blocked_bytes = 0,
+        }
 
         let ring = placement.fingerprint();
-        if self
-            .ring
-            .replace(ring)
-            .is_some_and(|previous| previous != ring)
-        {
-            store.receiving_since = clock::milliseconds();
+        let previous = worker.placement.replace(placement);
+        if previous.is_some_and(|previous| previous.fingerprint() != ring) {
+            worker.store.receiving_since = clock::milliseconds();
         }
-        // It may have missed a pause of the cluster, so it starts as a new worker does.
-        if self.next_entry.is_some()
-            && std::mem::take(&mut self.has_slept)
-            && self.aggregator.component.transfer.is_some()
-        {
-            store.receiving_since = clock::milliseconds();
+        for shard in step.outbox().take_outdated(ring) {
+            worker.route(self, shard.sequence, &shard.body, step);
         }
-        for shard in self.outbox.take_outdated(ring) {
-            self.unacked
-                .entry(shard.sequence)
-                .or_default()
-                .shards_in_outbox -= 1;
-            self.route(shard.sequence, &shard.body, &mut store, &placement);
-        }
-
-        self.read_ready(&mut store, &placement).await?;
-        self.outbox.send(|_| RequestMetadata::default());
-        if Instant::now() >= self.next_tick {
-            self.tick(&mut store, &placement).await?;
-        }
-        Ok(())
+        true
     }
 
-    async fn read_ready(
-        &mut self,
-        store: &mut GroupStore,
-        placement: &Placement,
+    fn accepts_input(&self, worker: &mut TenantWorker, step: &mut Step) -> bool {
+        !step.is_stopping()
+            && (worker.store.table.is_empty() || worker.can_ingest())
+            && step.outbox().has_capacity()
+    }
+
+    fn ingest(
+        &self,
+        worker: &mut TenantWorker,
+        record: QueuedRecord,
+        step: &mut Step,
     ) -> Result<(), ComponentError> {
-        let mut superseded = Vec::new();
-        let mut bytes = 0;
-        while (store.table.is_empty() || self.can_ingest())
-            && self.outbox.has_capacity()
-            && let Some(entry) = self.next_entry.take()
-        {
-            bytes += entry.record.payload.len();
-            if bytes < STEP_BYTES {
-                self.next_entry = self.reader.try_next()?;
-            }
-
-            let accepted_at = entry
-                .record
-                .accepted_at
-                .duration_since(UNIX_EPOCH)?
-                .as_millis() as i64;
-            // A record that was never read is in no total, so it is still safe to count.
-            if entry.replayed && accepted_at < store.superseded_at {
-                superseded.push(entry);
-                continue;
-            }
-
-            // The record may be from before the clock was set back.
-            let accepted_at = accepted_at
-                .max(store.superseded_at)
-                .min(clock::milliseconds());
-            let (_, entries) = body_of(&self.key, &entry.record)?;
-            let sequence = entry.position.sequence();
-            self.replay_time = accepted_at;
-            self.unacked.insert(
-                sequence,
-                UnackedRecord {
-                    accepted_at,
-                    bytes: entry.record.payload.len() as u64,
-                    ..UnackedRecord::default()
-                },
-            );
-            self.route(sequence, &entries, store, placement);
+        let store = &mut worker.store;
+        // It may have missed a pause of the cluster, so it starts as a new worker does.
+        if std::mem::take(&mut worker.has_slept) && self.component.transfer.is_some() {
+            store.receiving_since = clock::milliseconds();
         }
 
-        if !superseded.is_empty() {
-            let backlog = &self.aggregator.component.queues.backlog;
+        let entry = record.entry;
+        let accepted_at = entry.record.accepted_at.duration_since(UNIX_EPOCH)?;
+        let accepted_at = accepted_at.as_millis() as i64;
+        // A record that was never read is in no total, so it is still safe to count.
+        if entry.replayed && accepted_at < store.superseded_at {
             let message = "this node was down for longer than the delay; these samples may be counted already";
-            backlog
-                .dead_letter(&self.key, &superseded, "superseded", message)
-                .await?;
+            step.dead_letter(entry, "superseded", message);
+            return Ok(());
         }
+
+        // The record may be from before the clock was set back.
+        let accepted_at = accepted_at
+            .max(store.superseded_at)
+            .min(clock::milliseconds());
+        let sequence = entry.position.sequence();
+        worker.replay_time = accepted_at;
+        let unacked = UnackedRecord {
+            accepted_at,
+            bytes: entry.record.payload.len() as u64,
+            counts: SampleCounts::default(),
+        };
+        worker.unacked.insert(sequence, unacked);
+        worker.route(self, sequence, &record.body, step);
         Ok(())
     }
 
+    fn next_deadline(&self, worker: &TenantWorker) -> Option<Instant> {
+        match worker.wake_time {
+            WakeTime::NextTick => Some(worker.next_tick),
+            WakeTime::At(time) => Some(time.max(worker.next_tick)),
+            WakeTime::Never => None,
+        }
+    }
+
+    fn flush(
+        &self,
+        worker: &mut TenantWorker,
+        cause: FlushCause,
+        step: &mut Step,
+    ) -> Result<Flushed, ComponentError> {
+        worker.store.journal.index_committed()?;
+        match cause {
+            FlushCause::Deadline | FlushCause::Drain => worker.plan_tick(self, step),
+            FlushCause::Stop => worker.plan_stop(self, step),
+            FlushCause::Continued => {}
+        }
+        if worker.flush_part(&self.component, step) {
+            return Ok(Flushed::Part);
+        }
+
+        let table = &worker.store.table;
+        worker.input_series.set(table.input_count());
+        worker.output_series.set(table.output_count());
+        worker.acknowledge(step);
+        if step.outbox().is_empty() && step.is_caught_up() {
+            worker.wake_time = worker.plan_wake(&self.component);
+        }
+        Ok(Flushed::All)
+    }
+
+    fn may_close(&self, worker: &TenantWorker) -> bool {
+        worker.store.table.is_empty()
+    }
+}
+
+impl TenantWorker {
     /// Reading continues for a while if outputs are refused. Otherwise entries for other owners would
     /// be late, and so would this node's own after it has withdrawn.
     fn can_ingest(&mut self) -> bool {
@@ -273,53 +249,45 @@ impl TenantWorker {
         has_memory && self.blocked_bytes < BLOCKED_BYTES_MAX
     }
 
-    fn route(
-        &mut self,
-        sequence: u64,
-        entries: &[u8],
-        store: &mut GroupStore,
-        placement: &Placement,
-    ) {
+    fn route(&mut self, aggregator: &Aggregator, sequence: u64, entries: &[u8], step: &mut Step) {
+        let placement = self.placement.clone().unwrap_or_default();
         let Some((me, ring)) = placement.shared_ring() else {
-            return self.ingest(sequence, entries, store);
+            return self.aggregate(aggregator, sequence, entries, step);
         };
 
         let owner_of = |group| ring.owner_index(ring_key(group)).unwrap_or_default();
         for (owner, entries) in partition(entries, &owner_of) {
             let member = &ring.members()[owner];
             if member == me {
-                self.ingest(sequence, &entries.body, store);
+                self.aggregate(aggregator, sequence, &entries.body, step);
             } else {
-                self.unacked.entry(sequence).or_default().shards_in_outbox += 1;
-                self.outbox.push(
-                    member,
-                    Shard {
-                        sequence,
-                        ring: placement.fingerprint(),
-                        items: entries.items,
-                        body: entries.body.into(),
-                        queued_at: Instant::now(),
-                    },
-                );
+                let shard = Shard {
+                    sequence,
+                    ring: placement.fingerprint(),
+                    items: entries.items,
+                    body: entries.body.into(),
+                    queued_at: Instant::now(),
+                    revision: None,
+                };
+                step.outbox().push(member, shard);
             }
         }
     }
 
-    fn ingest(&mut self, sequence: u64, entries: &[u8], store: &mut GroupStore) {
+    fn aggregate(&mut self, aggregator: &Aggregator, sequence: u64, entries: &[u8], step: &Step) {
         let Aggregator {
             component,
             continuity,
             ..
-        } = &*self.aggregator;
+        } = aggregator;
+        let store = &mut self.store;
         let record = self.unacked.entry(sequence).or_default();
         // Input that was queued during a pause is a backlog, and the other nodes have one too.
         let time = record
             .accepted_at
             .max(store.receiving_since)
             .min(clock::milliseconds());
-        let owner_since = store
-            .table
-            .record_takeover(self.aggregator.sole_owner_since());
+        let owner_since = store.table.record_takeover(aggregator.sole_owner_since());
         let tracked_since = |rule| continuity.rule_since(rule).unwrap_or(time).max(owner_since);
 
         let arrival = Arrival {
@@ -333,117 +301,91 @@ impl TenantWorker {
             .late_samples
             .inc_by(counts.late_counters + counts.late_gauges);
         record.counts += counts;
-        if self.is_blocked {
+        if step.refusal().is_some() {
             self.blocked_bytes += entries.len() / ENTRY_SIZE_RATIO;
         }
     }
 
-    async fn tick(
-        &mut self,
-        store: &mut GroupStore,
-        placement: &Placement,
-    ) -> Result<(), ComponentError> {
-        let component = self.aggregator.component.clone();
-        let is_draining = component.ctx.services().shutdown().is_draining();
-        let has_unread = self.reader.queue().pending_records() > self.unacked.len() as u64;
-        let now = if has_unread {
-            self.replay_time.min(clock::milliseconds())
-        } else {
-            clock::milliseconds()
-        };
-
-        self.aggregator.record_aggregation(placement);
-        let mut result = Ok(());
-        for (owned_since, keys) in
-            placement.batch_owned(component.ctx.services().cluster(), store.table.keys())
-        {
-            if result.is_ok() {
-                result = store.emit(&component, keys, owned_since, now).await;
-            }
-        }
-        if result.is_ok() && (is_draining || self.holds_too_much_input()) {
-            result = store.checkpoint(&component).await;
-        }
-        self.record_commit(result);
-
-        self.input_series.set(store.table.input_count());
-        self.output_series.set(store.table.output_count());
+    fn plan_tick(&mut self, aggregator: &Aggregator, step: &Step) {
+        let component = &aggregator.component;
+        let services = component.ctx.services();
+        let is_draining = services.shutdown().is_draining();
         self.next_tick = Instant::now() + if is_draining { FAST_TICK } else { TICK };
-        self.acknowledge(store).await?;
 
-        let is_forwarding = self
-            .unacked
-            .values()
-            .any(|record| record.shards_in_outbox > 0);
-        if !(has_unread || is_forwarding || self.is_blocked) {
-            self.wake_time = self.plan_wake(store);
-        }
-        Ok(())
+        let placement = self.placement.clone().unwrap_or_default();
+        aggregator.record_aggregation(&placement);
+        let table = &self.store.table;
+        let owned = placement.batch_owned(services.cluster(), table.keys());
+        let batch = |(owned_since, keys)| GroupBatch { owned_since, keys };
+        self.plan = FlushPlan {
+            now: if step.is_caught_up() {
+                clock::milliseconds()
+            } else {
+                self.replay_time.min(clock::milliseconds())
+            },
+            to_emit: owned.into_iter().map(batch).collect(),
+            to_save: (is_draining || self.holds_too_much_input(component)).then(|| table.keys()),
+        };
     }
 
-    fn plan_wake(&self, store: &GroupStore) -> WakeTime {
-        let component = &self.aggregator.component;
-        let due = store.table.next_due(&component.timing);
+    fn plan_stop(&mut self, aggregator: &Aggregator, step: &mut Step) {
+        self.store.refresh(aggregator, step);
+        self.plan = FlushPlan {
+            to_save: Some(self.store.table.keys()),
+            ..FlushPlan::default()
+        };
+    }
+
+    /// Queues the next commit of the plan. Returns false if all are durable.
+    fn flush_part(&mut self, component: &Component, step: &mut Step) -> bool {
+        let (store, plan) = (&mut self.store, &mut self.plan);
+        if let Some(batch) = plan.to_emit.front_mut() {
+            store.emit(component, batch, plan.now, step);
+            plan.to_emit.pop_front_if(|batch| batch.keys.is_empty());
+        } else if let Some(keys) = &mut plan.to_save {
+            let flush = store.table.checkpoint(keys, clock::milliseconds());
+            store.save(flush, step);
+            plan.to_save.take_if(|keys| keys.is_empty());
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn plan_wake(&self, component: &Component) -> WakeTime {
+        let table = &self.store.table;
+        let due = table.next_due(&component.timing);
         // Open windows depend on the state of the cluster, which only ticks observe.
         if due.is_some() && component.transfer.is_some() {
             return WakeTime::NextTick;
         }
-        due.or_else(|| store.table.expires_at(&component.current_timing()))
+        due.or_else(|| table.expires_at(&component.current_timing()))
             .map_or(WakeTime::Never, |time| {
                 let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
                 WakeTime::At(Instant::now() + Duration::from_millis(wait))
             })
     }
 
-    fn holds_too_much_input(&self) -> bool {
+    fn holds_too_much_input(&self, component: &Component) -> bool {
         let bytes: u64 = self.unacked.values().map(|record| record.bytes).sum();
-        let backlog = &self.aggregator.component.queues.backlog;
+        let backlog = &component.queues.backlog;
         bytes > backlog.unacked_bytes_max().min(UNACKED_BYTES_MAX)
     }
 
-    fn record_commit(&mut self, result: Result<(), Refusal>) {
-        let was_blocked = std::mem::replace(&mut self.is_blocked, result.is_err());
-        let Err(refusal) = result else {
-            self.blocked_bytes = 0;
-            return;
-        };
-
-        let component = &self.aggregator.component;
-        if component.transfer.is_some() {
-            component.queues.withdraw_if_full(&refusal);
-        }
-        if !was_blocked
-            && component
-                .ctx
-                .services()
-                .outage_log()
-                .admits("retry", self.reader.queue().name())
-        {
-            let component = component.ctx.id();
-            tracing::warn!(%component, tenant = %self.key.tenant, "failed to store aggregated samples; will retry: {refusal}");
-        }
-    }
-
-    async fn acknowledge(&mut self, store: &mut GroupStore) -> Result<(), ComponentError> {
-        let saved_below = store.release_saved().await?;
-        for (sequence, record) in self
-            .unacked
-            .extract_if(..saved_below, |_, record| record.shards_in_outbox == 0)
-        {
-            let mut outcomes = vec![
+    fn acknowledge(&mut self, step: &mut Step) {
+        let saved_below = self.store.release_saved();
+        let is_finished =
+            |sequence: &u64, _: &mut UnackedRecord| !step.outbox().is_sending(*sequence);
+        let finished = Vec::from_iter(self.unacked.extract_if(..saved_below, is_finished));
+        for (sequence, record) in finished {
+            let outcomes = [
                 (AGGREGATED, record.counts.aggregated),
-                ("handed_off", record.forwarded),
+                ("handed_off", step.outbox().take_forwarded(sequence)),
                 ("invalid_sample", record.counts.invalid),
                 ("late_sample", record.counts.late_gauges),
                 ("aggregation_limit", record.counts.over_limit),
             ];
-            outcomes.retain(|(_, items)| *items > 0);
-
-            let position = wal::Position::from_sequence(sequence);
-            self.reader
-                .queue()
-                .ack(position, wal::Outcome::Mixed { dropped: &outcomes });
+            step.ack(wal::Position::from_sequence(sequence), 0, &outcomes);
         }
-        Ok(())
     }
 }
