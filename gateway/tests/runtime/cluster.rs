@@ -7,7 +7,7 @@ mod log_order;
 mod logs;
 mod lookup;
 mod net;
-mod nodes;
+pub(crate) mod nodes;
 mod otlp;
 mod push;
 mod quorum;

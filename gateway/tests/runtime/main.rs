@@ -8,4 +8,5 @@ mod graph;
 mod program;
 mod secrets;
 mod secured_cli;
+mod simulation;
 mod storage;
