@@ -8,20 +8,16 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{findings, tenants::UsagePage};
 use crate::{
     app::App,
-    batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
-    cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::Refusal,
+    cluster::{HandlerGuard, Json, PeerService, RequestMemory},
     trace_tracker::TraceId,
 };
-
-/// The name of the peer handler for queries. It is not a valid component ID.
-const HANDLER: &str = "?";
 
 /// A query to another member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,7 +71,7 @@ pub(super) struct PeerResponses<T> {
 /// Responds to queries from other members until the returned guard is dropped.
 pub(super) fn register_handler(app: &Arc<App>) -> HandlerGuard {
     let handler = Arc::new(PeerQueryHandler(Arc::downgrade(app)));
-    app.services().cluster().register_handler(HANDLER, handler)
+    app.services().cluster().serve("", handler)
 }
 
 /// Queries all members, including this one.
@@ -147,24 +143,13 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
 
 /// Queries one other member, and returns its response as JSON.
 pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> Option<String> {
-    let peer_request = PeerRequest {
-        component: HANDLER.to_owned(),
-        signal: crate::batch::Signal::Logs,
-        tenant: Tenant::default(),
-        metadata: RequestMetadata::default(),
-        client: None,
-        ring: None,
-        otlp: None,
-        revision: None,
-        body: serde_json::to_vec(query).ok()?.into(),
-    };
-    match app.services().cluster().send(member, peer_request).await {
-        Ok(ack) => ack.message,
-        Err(error) => {
-            tracing::debug!(member, "member did not respond to a query: {error:?}");
-            None
-        }
-    }
+    let cluster = app.services().cluster();
+    let call = cluster.call::<PeerQueryHandler>(member, "", Json(query.clone()));
+    call.await
+        .inspect_err(|error| {
+            tracing::debug!(member, "member did not respond to a query: {error:?}")
+        })
+        .ok()
 }
 
 /// Returns this node's response as JSON.
@@ -213,27 +198,16 @@ fn tenant_counts(app: &App, tenant: &str) -> TenantCounts {
 /// Handles queries from other members.
 struct PeerQueryHandler(Weak<App>);
 
-impl PeerQueryHandler {
-    async fn read(&self, query: &Bytes) -> Result<PeerAck, Refusal> {
-        let query = serde_json::from_slice(query)
-            .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
+impl PeerService for PeerQueryHandler {
+    const NAME: &'static str = "?";
+    type Request = Json<PeerQuery>;
+    type Response = String;
+
+    async fn respond(&self, query: Self::Request, _: RequestMemory) -> Result<String, Refusal> {
         let app = self.0.upgrade();
         let app =
             app.ok_or_else(|| Refusal::unavailable("stopping", "this node is shutting down"))?;
-        Ok(PeerAck {
-            rejected: 0,
-            message: Some(respond_locally(&app, &query).await),
-        })
-    }
-}
-
-impl PeerHandler for PeerQueryHandler {
-    fn handle(
-        &self,
-        peer_request: PeerRequest,
-        _: Option<Arc<MemoryReservation>>,
-    ) -> PeerFuture<'_> {
-        Box::pin(async move { self.read(&peer_request.body).await })
+        Ok(respond_locally(&app, &query.0).await)
     }
 }
 

@@ -7,12 +7,12 @@ use std::{sync::Arc, time::Duration};
 pub use engine::ingest::{ShardFormat, ShardRouter, SplitContext};
 use engine::{
     cluster::{
-        ClusterNode, Feature, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey,
-        Workload, ZoneId,
+        ClusterNode, Feature, KeyChecksum, OwnershipLease, OwnershipSnapshot, RingKey, Workload,
+        ZoneId,
     },
     graph::{ComponentContext, ComponentError, Health},
 };
-pub use handoff::{Handoff, HandoffInbox, Handoffs, peer_request};
+pub use handoff::{Handoff, Handoffs, ItemHandoff};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -95,20 +95,21 @@ impl LocalShard {
         state: L,
     ) -> impl Future<Output = HandoffOutcome> + use<L>
     where
-        L: Future<Output = Option<PeerRequest>>,
+        L: Future<Output = Option<ItemHandoff>>,
     {
         let cluster = self.clustered.as_ref().map(|(cluster, _)| cluster.clone());
         let successor = cluster.zip(self.other_owner(key));
+        let component = self.component.clone();
         async move {
             let Some((cluster, successor)) = successor else {
                 return HandoffOutcome::Nothing;
             };
-            let Some(peer_request) = state.await else {
+            let Some(state) = state.await else {
                 return HandoffOutcome::Nothing;
             };
             let offer = async {
                 while cluster
-                    .send(&successor, peer_request.clone())
+                    .call::<Handoffs>(&successor, &component, state.clone())
                     .await
                     .is_err()
                 {

@@ -19,9 +19,9 @@ use ring::{KeyChecksum, Ring, RingKey};
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh64::xxh64;
 
+pub(super) use self::targets::LocalTargets;
 pub use self::targets::TargetKeys;
 use self::targets::query_member;
-pub(super) use self::targets::{LocalTargets, TARGETS_HANDLER};
 use super::{PeerLink, node::NodeState};
 
 /// How often the members' digests are compared.

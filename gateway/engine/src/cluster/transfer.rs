@@ -30,11 +30,8 @@ use prometheus_client::metrics::{counter::Counter, family::Family};
 use ring::RingKey;
 
 pub use self::export::{StateExport, TransferError};
-use self::{
-    arrival::ArrivalGate,
-    export::ExportProgress,
-    import::{ChunkImporter, TransferHandler},
-};
+use self::{arrival::ArrivalGate, export::ExportProgress, import::ChunkImporter};
+pub(super) use self::{import::TransferHandler, message::TransferRequest};
 use super::{ClusterNode, HandlerGuard, OwnershipSnapshot};
 use crate::{
     batch::{Refusal, RequestMetadata, Tenant},
@@ -169,8 +166,7 @@ impl StateTransfer {
         transfer.importer.set_state(&state);
         transfer.handler.get_or_init(|| {
             let handler = Arc::new(TransferHandler(Arc::downgrade(transfer)));
-            let name = transfer.handler_name();
-            transfer.cluster.register_handler(&name, handler)
+            transfer.cluster.serve(&transfer.component, handler)
         });
 
         tokio::join!(transfer.run_exports(&*state), transfer.track_arrivals());

@@ -222,7 +222,7 @@ impl PeerRequest {
     }
 
     /// A request that carries no data.
-    pub(super) fn empty(handler: &str) -> Self {
+    pub fn empty(handler: &str) -> Self {
         Self {
             component: handler.to_owned(),
             signal: Signal::Logs,

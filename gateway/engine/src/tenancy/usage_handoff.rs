@@ -23,15 +23,10 @@ use super::{
     state_file,
 };
 use crate::{
-    batch::{MemoryReservation, Refusal, RequestMetadata, Signal, Tenant},
+    batch::Refusal,
     boxed,
-    cluster::{
-        ClusterNode, HandlerGuard, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
-    },
+    cluster::{ClusterNode, HandlerGuard, Json, PeerError, PeerService, RequestMemory},
 };
-
-/// The name of the peer handler. It is not a valid component ID.
-const HANDLER: &str = "?usage";
 
 const INHERITED_FILE: &str = "tenant-usage-inherited.json";
 
@@ -103,21 +98,11 @@ impl TenantRegistry {
                     None => return Ok(()),
                 },
             };
-            let request = PeerRequest {
-                component: HANDLER.to_owned(),
-                signal: Signal::Logs,
-                tenant: Tenant::default(),
-                metadata: RequestMetadata::default(),
-                client: None,
-                ring: None,
-                otlp: None,
-                revision: None,
-                body: serde_json::to_vec(&transfer)?.into(),
-            };
+            let request = Json(transfer.clone());
 
             self.0.inherited.lock().unconfirmed = Some((member.clone(), transfer.clone()));
-            match cluster.send(&member, request).await {
-                Ok(_) => self.clear_transferred(transfer).await?,
+            match cluster.call::<UsageInbox>(&member, "", request).await {
+                Ok(()) => self.clear_transferred(transfer).await?,
                 Err(PeerError::Refused(_)) => members.retain(|other| *other != member),
                 Err(_) if !cluster.active_peers().contains(&member) => {
                     members.retain(|other| *other != member)
@@ -176,7 +161,7 @@ impl TenantRegistry {
     }
 
     pub(super) fn open_usage_inbox(&self, cluster: &ClusterNode) -> HandlerGuard {
-        cluster.register_handler(HANDLER, Arc::new(self.clone()))
+        cluster.serve("", Arc::new(UsageInbox(self.clone())))
     }
 
     /// Stores a transfer durably, unless it is a retry.
@@ -204,19 +189,19 @@ impl TenantRegistry {
     }
 }
 
-impl PeerHandler for TenantRegistry {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let registry = self.clone();
-        Box::pin(async move {
-            spawn_blocking(move || registry.inherit_usage(serde_json::from_slice(&request.body)?))
-                .await
-                .unwrap_or_else(|error| Err(error.into()))
-                .map_err(|error| Refusal::unavailable("handoff", error.to_string()))?;
-            Ok(PeerAck {
-                rejected: 0,
-                message: None,
-            })
-        })
+struct UsageInbox(TenantRegistry);
+
+impl PeerService for UsageInbox {
+    const NAME: &'static str = "?usage";
+    type Request = Json<UsageTransfer>;
+    type Response = ();
+
+    async fn respond(&self, transfer: Self::Request, _: RequestMemory) -> Result<(), Refusal> {
+        let registry = self.0.clone();
+        spawn_blocking(move || registry.inherit_usage(transfer.0))
+            .await
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| Refusal::unavailable("handoff", error.to_string()))
     }
 }
 

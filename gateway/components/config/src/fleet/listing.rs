@@ -8,8 +8,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use engine::{
-    batch::{MemoryReservation, Refusal, RequestMetadata, Signal, Tenant},
-    cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::Refusal,
+    cluster::{ClusterNode, Json, PeerService, RequestMemory},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -120,7 +120,7 @@ pub struct RevisionCount {
 
 /// Part of one node's inventory.
 #[derive(Serialize, Deserialize)]
-struct InventoryPage {
+pub(super) struct InventoryPage {
     edges: Vec<(EdgeKey, EdgeRecord)>,
     /// The first edge of the next page.
     next: Option<EdgeKey>,
@@ -172,38 +172,32 @@ impl FleetState {
             },
         }
     }
+}
 
-    /// Returns the page that starts at the key in `query`. Both are JSON.
-    fn read_page(&self, query: &[u8]) -> serde_json::Result<String> {
-        let first: EdgeKey = serde_json::from_slice(query)?;
-        let inventory = self.inventory.lock();
+/// Returns the page of a node's inventory that starts at a key.
+pub(super) struct InventoryService(pub(super) Arc<FleetState>);
+
+impl PeerService for InventoryService {
+    const NAME: &'static str = "";
+    type Request = Json<EdgeKey>;
+    type Response = Json<InventoryPage>;
+
+    async fn respond(
+        &self,
+        first: Self::Request,
+        _: RequestMemory,
+    ) -> Result<Self::Response, Refusal> {
+        let inventory = self.0.inventory.lock();
         let mut rest = inventory
             .edges
-            .range(first..)
+            .range(first.0..)
             .map(|(key, record)| (key.clone(), record.clone()));
-        let page = InventoryPage {
+        Ok(Json(InventoryPage {
             edges: rest.by_ref().take(PAGE_EDGES).collect(),
             next: rest.next().map(|(key, _)| key),
             start_time: inventory.start_time,
             truncated_groups: inventory.truncated_groups.clone(),
-        };
-        drop(inventory);
-        serde_json::to_string(&page)
-    }
-}
-
-impl PeerHandler for FleetState {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let response = match self.read_page(&request.body) {
-            Ok(page) => Ok(PeerAck {
-                message: Some(page),
-                ..PeerAck::default()
-            }),
-            Err(error) => Err(Refusal::malformed(format!(
-                "invalid inventory query: {error}"
-            ))),
-        };
-        Box::pin(std::future::ready(response))
+        }))
     }
 }
 
@@ -216,19 +210,8 @@ async fn merge_peer(
 ) -> Option<()> {
     let mut next = Some(EdgeKey::default());
     while let Some(first) = next {
-        let request = PeerRequest {
-            component: component.to_owned(),
-            signal: Signal::Logs,
-            tenant: Tenant::default(),
-            metadata: RequestMetadata::default(),
-            client: None,
-            ring: None,
-            otlp: None,
-            revision: None,
-            body: serde_json::to_vec(&first).ok()?.into(),
-        };
-        let response = cluster.send(peer, request).await.ok()?.message?;
-        let page: InventoryPage = serde_json::from_str(&response).ok()?;
+        let call = cluster.call::<InventoryService>(peer, component, Json(first));
+        let Json(page) = call.await.ok()?;
 
         let mut merged = merged.lock();
         merged.start_time = merged.start_time.max(page.start_time);

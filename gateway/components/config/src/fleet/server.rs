@@ -54,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     groups::{FleetGroup, GroupBlock},
-    listing::{FleetListing, FleetSettings, FleetState},
+    listing::{FleetListing, FleetSettings, FleetState, InventoryService},
     service::FleetService,
 };
 
@@ -184,7 +184,8 @@ impl graph::Component for Component {
             tracing::error!(component = %self.ctx.id(), "edges keep their configuration, because {error}");
         }
         let cluster = self.ctx.services().cluster();
-        let _registration = cluster.register_handler(self.ctx.id(), self.state.clone());
+        let inventory = Arc::new(InventoryService(self.state.clone()));
+        let _registration = cluster.serve(self.ctx.id(), inventory);
         let service = FleetService {
             clients: self.http.identification(None)?,
             read_timeout: self.http.read_timeout(),

@@ -23,9 +23,8 @@ use engine::{
     },
 };
 use parking_lot::Mutex;
-use protos::Signal;
 use support::sharding::{
-    ClusteringBlock, Handoff, HandoffInbox, HandoffOutcome, Handoffs, LocalShard, peer_request,
+    ClusteringBlock, Handoff, HandoffOutcome, Handoffs, ItemHandoff, LocalShard,
 };
 use support::targets::ListVersion;
 use tokio::{
@@ -224,13 +223,11 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let handlers = clustering.map(|_| {
-            let inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
-            let name = checkpoints::handler_name(ctx.id());
             [
-                services.cluster().register_handler(ctx.id(), inbox),
+                services.cluster().serve(ctx.id(), state.handoffs.clone()),
                 services
                     .cluster()
-                    .register_handler(&name, state.checkpoints.clone()),
+                    .serve(ctx.id(), state.checkpoints.clone()),
             ]
         });
 
@@ -377,7 +374,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             |number: &u64| Some((*number, self.positions.for_key(*number).ok()?.get()?));
         let body = checkpoints::encode_positions(self.running.keys().filter_map(position_of));
         let cluster = self.ctx.services().cluster().clone();
-        engine::task::spawn(checkpoints::send_to_peers(
+        engine::task::spawn(checkpoints::send_to_peers::<N>(
             cluster,
             self.ctx.id().clone(),
             body,
@@ -579,14 +576,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
         let handoffs = self.state.handoffs.clone();
         let wal = self.ctx.services().wal().clone();
-        let id = self.ctx.id().clone();
         let position_message = async move {
             // Entries may be in flight. An empty commit waits for them, even if it fails.
             let _ = wal.commit(Vec::new()).await;
             adopt_position(&position, handoffs.take(number));
             let numbers = position.get().unwrap_or([0; N]);
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
-            Some(peer_request(&id, Signal::Logs, number, &text))
+            Some(ItemHandoff::position(number, text.into()))
         };
         let left = self.shard.hand_off(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });

@@ -48,7 +48,7 @@ use support::{
         planner::{ScrapeSettings, scrape_targets},
         status::TargetStatuses,
     },
-    sharding::{ClusteringBlock, HandoffInbox},
+    sharding::ClusteringBlock,
     targets::TargetFeed,
 };
 use syntax::{ByteSize, Object};
@@ -379,11 +379,8 @@ impl graph::Component for Component {
         let state: Arc<ReloadState> = self.ctx.reload_state();
         let clustering = self.feed.settings().clustering();
         let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
-            let handoff_inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
-            self.ctx
-                .services()
-                .cluster()
-                .register_handler(self.ctx.id(), handoff_inbox)
+            let cluster = self.ctx.services().cluster();
+            cluster.serve(self.ctx.id(), state.handoffs.clone())
         });
         let statuses = self.statuses.clone();
         scrape_targets(&self.feed, &self.ctx, statuses, state.pool.clone(), stop).await;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use engine::{
-    cluster::{OwnershipLease, PeerRequest, RingKey, Workload},
+    cluster::{OwnershipLease, RingKey, Workload},
     graph::{ComponentContext, ComponentError, StateKind, StatePublisher, catch_panic},
 };
 use futures::future::{BoxFuture, FutureExt, Shared};
@@ -27,7 +27,7 @@ use self::scrape_loop::{ScrapeLoop, TargetSchedule};
 use super::{remote_instances::RemoteInstances, status::TargetStatuses, target::ResolvedTarget};
 use crate::{
     clock,
-    sharding::{ClusteringBlock, HandoffOutcome, ItemKeys, LocalShard},
+    sharding::{ClusteringBlock, HandoffOutcome, ItemHandoff, ItemKeys, LocalShard},
 };
 
 /// The component-specific part of scraping.
@@ -90,7 +90,7 @@ pub trait Scraper: Send + Sync + 'static {
         &self,
         _target: u64,
         _memory: Self::Memory,
-    ) -> impl Future<Output = Option<PeerRequest>> + Send {
+    ) -> impl Future<Output = Option<ItemHandoff>> + Send {
         std::future::ready(None)
     }
 

@@ -1,15 +1,14 @@
 //! Holds state that other nodes have handed off, such as a target's series or a log's read
 //! position, until this node starts working on the item.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, fmt::Display, time::Duration};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use engine::{
-    batch::{MemoryReservation, Refusal, RequestMetadata, Tenant},
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::{Refusal, Signal},
+    cluster::{PeerRequest, PeerService, RequestMemory, ServiceRequest},
 };
 use parking_lot::Mutex;
-use protos::Signal;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -19,21 +18,40 @@ use tokio::{
 /// position is out of date.
 const RETENTION: Duration = Duration::from_secs(300);
 
-/// Builds a handoff request for the component with the same ID on another node.
-pub fn peer_request(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRequest {
-    let mut body = BytesMut::with_capacity(size_of::<u64>() + text.len());
-    body.put_u64(item);
-    body.put_slice(text);
-    PeerRequest {
-        component: component.to_owned(),
-        signal: signal.into(),
-        tenant: Tenant::default(),
-        metadata: RequestMetadata::default(),
-        client: None,
-        ring: None,
-        otlp: None,
-        revision: None,
-        body: body.freeze(),
+/// The state of an item for its new owner.
+#[derive(Clone, Debug)]
+pub struct ItemHandoff {
+    /// On the wire, the signal of the item's data.
+    signal: Signal,
+    item: u64,
+    text: Bytes,
+}
+
+impl ItemHandoff {
+    /// The series of a scrape target.
+    pub fn series(item: u64, text: Bytes) -> Self {
+        let signal = Signal::Metrics;
+        Self { signal, item, text }
+    }
+
+    /// The read position of a log.
+    pub fn position(item: u64, text: Bytes) -> Self {
+        let signal = Signal::Logs;
+        Self { signal, item, text }
+    }
+}
+
+impl ServiceRequest for ItemHandoff {
+    fn write(self, wire: &mut PeerRequest) {
+        wire.signal = self.signal;
+        wire.body = [&self.item.to_be_bytes()[..], &self.text[..]]
+            .concat()
+            .into();
+    }
+
+    fn read(wire: PeerRequest) -> Result<Self, impl Display> {
+        let (signal, mut text) = (wire.signal, wire.body);
+        text.try_get_u64().map(|item| Self { signal, item, text })
     }
 }
 
@@ -50,7 +68,7 @@ pub struct Handoff {
     pub text: Bytes,
     since: Instant,
     /// Counts the state against the memory budget.
-    _reservation: Option<Arc<MemoryReservation>>,
+    _memory: RequestMemory,
 }
 
 impl Handoffs {
@@ -70,42 +88,25 @@ impl Handoffs {
             timeout_at(deadline, arrived).await.ok()?;
         }
     }
+}
 
-    fn keep(
-        &self,
-        mut body: Bytes,
-        reservation: Option<Arc<MemoryReservation>>,
-    ) -> Result<(), Refusal> {
-        let item = body.try_get_u64();
-        let item =
-            item.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
+impl PeerService for Handoffs {
+    const NAME: &'static str = "";
+    type Request = ItemHandoff;
+    type Response = ();
+
+    async fn respond(&self, request: ItemHandoff, memory: RequestMemory) -> Result<(), Refusal> {
         let handoff = Handoff {
             since: Instant::now(),
-            text: body,
-            _reservation: reservation,
+            text: request.text,
+            _memory: memory,
         };
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, handoff| handoff.since.elapsed() < RETENTION);
-        waiting.insert(item, handoff);
+        waiting.insert(request.item, handoff);
         drop(waiting);
         self.arrived.notify_waiters();
         Ok(())
-    }
-}
-
-/// Receives handoffs from peers. Each instance of a component has its own inbox; they share the
-/// pending handoffs.
-#[derive(Debug)]
-pub struct HandoffInbox(pub Arc<Handoffs>);
-
-impl PeerHandler for HandoffInbox {
-    fn handle(
-        &self,
-        peer_request: PeerRequest,
-        reservation: Option<Arc<MemoryReservation>>,
-    ) -> PeerFuture<'_> {
-        let stored = self.0.keep(peer_request.body, reservation);
-        Box::pin(async move { stored.map(|()| PeerAck::default()) })
     }
 }
 
@@ -115,11 +116,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn handoff_is_taken_once_and_expires() {
-        let handoffs = Arc::new(Handoffs::default());
-        let inbox = HandoffInbox(handoffs.clone());
+        let handoffs = Handoffs::default();
         let send = async |item| {
-            let peer_request = peer_request("a.b", Signal::Logs, item, b"text");
-            inbox.handle(peer_request, None).await.unwrap();
+            let request = ItemHandoff::position(item, "text".into());
+            handoffs.respond(request, None).await.unwrap();
         };
         send(7).await;
         send(8).await;
@@ -129,8 +129,21 @@ mod tests {
         tokio::time::advance(RETENTION).await;
         send(9).await;
         assert_eq!(handoffs.waiting.lock().len(), 1);
-        let short = handoffs.keep(Bytes::from_static(b"short"), None);
-        short.unwrap_err();
+    }
+
+    #[test]
+    fn handoff_keeps_the_bytes_of_earlier_versions() {
+        let mut wire = PeerRequest::empty("a.b");
+        ItemHandoff::series(7, "text".into()).write(&mut wire);
+        assert_eq!(wire.signal, Signal::Metrics);
+        assert_eq!(wire.body, b"\0\0\0\0\0\0\0\x07text"[..]);
+        let read = ItemHandoff::read(wire.clone()).ok().unwrap();
+        assert_eq!((read.item, read.text), (7, "text".into()));
+
+        ItemHandoff::position(7, Bytes::new()).write(&mut wire);
+        assert_eq!(wire.signal, Signal::Logs);
+        wire.body.truncate(7);
+        assert!(ItemHandoff::read(wire).ok().is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -141,8 +154,8 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(1);
         let send = async {
             for item in [8, 7] {
-                let peer_request = peer_request("a.b", Signal::Logs, item, b"");
-                handoffs.keep(peer_request.body, None).unwrap();
+                let request = ItemHandoff::position(item, Bytes::new());
+                handoffs.respond(request, None).await.unwrap();
                 tokio::task::yield_now().await;
             }
         };

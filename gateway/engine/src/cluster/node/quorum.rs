@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -9,16 +10,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ClusterNode;
 use crate::{
-    batch::MemoryReservation,
+    batch::Refusal,
     boxed,
     cluster::{
-        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Quorum,
+        PeerAck, PeerError, PeerRequest, PeerService, Quorum, RequestMemory,
         roster::{Roster, VOTERS_MIN},
     },
 };
-
-/// No component has this ID.
-pub(super) const FORGET_HANDLER: &str = "forget missing members";
 
 /// How soon a node that is cut off detects that it is in a minority.
 const PARTITION_DETECTION: Duration = Duration::from_secs(4);
@@ -100,7 +98,7 @@ impl ClusterNode {
     pub async fn forget_missing(&self) -> Option<ForgetSummary> {
         let forgotten = forget_and_log(&self.node.as_ref()?.shared.roster);
         let requests = self.live_peers().into_iter().map(|peer| async move {
-            let result = self.send(&peer, PeerRequest::empty(FORGET_HANDLER)).await;
+            let result = self.call::<ForgetHandler>(&peer, "", Bytes::new()).await;
             result.is_err().then_some(peer)
         });
         let unconfirmed = join_all(requests).await.into_iter().flatten().collect();
@@ -130,10 +128,14 @@ where
 
 pub(super) struct ForgetHandler(pub(super) Arc<Mutex<Roster>>);
 
-impl PeerHandler for ForgetHandler {
-    fn handle(&self, _: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
+impl PeerService for ForgetHandler {
+    const NAME: &'static str = "forget missing members";
+    type Request = Bytes;
+    type Response = ();
+
+    async fn respond(&self, _: Bytes, _: RequestMemory) -> Result<(), Refusal> {
         forget_and_log(&self.0);
-        Box::pin(async { Ok(PeerAck::default()) })
+        Ok(())
     }
 }
 

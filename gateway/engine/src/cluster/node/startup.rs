@@ -17,8 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow_views,
-    quorum::{FORGET_HANDLER, ForgetHandler},
-    snapshot_owners,
+    quorum::ForgetHandler, snapshot_owners,
 };
 use crate::{
     batch::MemoryBudget,
@@ -35,7 +34,7 @@ use crate::{
         roster::Roster,
         routing::RoutingAnnouncer,
         rpc::{self, PeerClient, PeerServer},
-        stand_in::{self, TARGETS_HANDLER},
+        stand_in,
         withdrawal::WithdrawalMonitor,
     },
     error::{ComponentError, ErrorContext},
@@ -226,14 +225,14 @@ impl ClusterNode {
 
         self.node = Some(Arc::new(RunningNode {
             writer: OrderStamp::writer_id(view.me()),
-            _targets_handler: self.register_handler(TARGETS_HANDLER, shared.targets.clone()),
+            _targets_handler: self.serve("", shared.targets.clone()),
             shared,
             link,
             clock,
             monitor,
             schedule,
             stall_gate,
-            _forget_handler: self.register_handler(FORGET_HANDLER, Arc::new(ForgetHandler(roster))),
+            _forget_handler: self.serve("", Arc::new(ForgetHandler(roster))),
             is_handing_off,
             target_moves,
             stopped,

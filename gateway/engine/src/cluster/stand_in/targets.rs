@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    sync::Arc,
+    fmt::Display,
     time::Duration,
 };
 
@@ -13,12 +13,9 @@ use tokio::{sync::watch, time::Instant};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::{
-    batch::{MemoryReservation, Refusal},
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerLink, PeerRequest},
+    batch::Refusal,
+    cluster::{Json, PeerLink, PeerRequest, PeerService, RequestMemory, ServiceRequest, service},
 };
-
-/// No component has this ID.
-pub(in crate::cluster) const TARGETS_HANDLER: &str = "check scrape targets";
 
 /// How long a target that service discovery has removed is reported as present. A member whose
 /// discovery lags would otherwise revive its stale series.
@@ -36,10 +33,10 @@ const QUERY_KEYS_MAX: usize = 8192;
 /// The keys of scrape targets by component ID.
 pub type TargetKeys = BTreeMap<String, HashSet<RingKey>>;
 
-/// The response is a JSON object with all components of the member, each with the indices of the keys
+/// The response has all components of the member, each with the indices of the keys
 /// that it has.
 #[derive(Clone, PartialEq, Message)]
-struct TargetQuery {
+pub(in crate::cluster) struct TargetQuery {
     #[prost(fixed64, repeated, tag = "1")]
     keys: Vec<u64>,
     /// The keys for which the sender stands in, or is about to.
@@ -156,11 +153,18 @@ impl LocalTargets {
         });
         claims.collect()
     }
+}
 
-    fn respond(&self, request: PeerRequest) -> Result<PeerAck, Refusal> {
-        let query = TargetQuery::decode(request.body).map_err(|error| {
-            Refusal::unavailable("peer", format!("invalid scrape target query: {error}"))
-        })?;
+impl PeerService for LocalTargets {
+    const NAME: &'static str = "check scrape targets";
+    type Request = TargetQuery;
+    type Response = Json<BTreeMap<String, Vec<usize>>>;
+
+    async fn respond(
+        &self,
+        query: TargetQuery,
+        _: RequestMemory,
+    ) -> Result<Self::Response, Refusal> {
         let now = Instant::now();
         {
             let mut claimed = self.claimed_elsewhere.lock();
@@ -173,12 +177,9 @@ impl LocalTargets {
         let present = components.iter().map(|(id, targets)| {
             let indices = (0..query.keys.len())
                 .filter(|index| targets.has(RingKey::from_hash(query.keys[*index])));
-            (id.clone(), indices.collect::<serde_json::Value>())
+            (id.clone(), indices.collect())
         });
-        Ok(PeerAck {
-            rejected: 0,
-            message: Some(present.collect::<serde_json::Value>().to_string()),
-        })
+        Ok(Json(present.collect()))
     }
 }
 
@@ -189,9 +190,13 @@ impl ComponentTargets {
     }
 }
 
-impl PeerHandler for LocalTargets {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        Box::pin(std::future::ready(self.respond(request)))
+impl ServiceRequest for TargetQuery {
+    fn write(self, wire: &mut PeerRequest) {
+        wire.body = self.encode_to_vec().into();
+    }
+
+    fn read(wire: PeerRequest) -> Result<Self, impl Display> {
+        Self::decode(wire.body)
     }
 }
 
@@ -214,12 +219,9 @@ pub(super) async fn query_member(
                 .map(|key| key.position())
                 .collect(),
         };
-        let request = PeerRequest {
-            body: query.encode_to_vec().into(),
-            ..PeerRequest::empty(TARGETS_HANDLER)
-        };
-        let response = link.send(member, request).await.ok()?.message?;
-        let response: BTreeMap<String, Vec<usize>> = serde_json::from_str(&response).ok()?;
+        let request = service::encode_call::<LocalTargets>("", query);
+        let ack = link.send(member, request).await.ok()?;
+        let Json(response) = service::decode_response::<LocalTargets>(ack).ok()?;
         for (component, indices) in response {
             let found = indices.into_iter().filter_map(|index| keys.get(index));
             present.entry(component).or_default().extend(found);

@@ -10,14 +10,14 @@ use super::{
     targets::{RELOAD_WINDOW, REMOVAL_RETENTION},
     *,
 };
-use crate::cluster::{PeerAck, PeerError, PeerHandler, PeerRequest};
+use crate::cluster::{PeerAck, PeerError, PeerHandler, PeerRequest, service::ServiceHandler};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const ALL: Range<u32> = 0..60;
 
 /// Connects the members, and counts their queries.
 struct MockLink {
-    targets: BTreeMap<&'static str, LocalTargets>,
+    targets: BTreeMap<&'static str, Arc<LocalTargets>>,
     queries: AtomicUsize,
     is_down: AtomicBool,
 }
@@ -33,7 +33,8 @@ impl PeerLink for MockLink {
             if self.is_down.load(Ordering::Relaxed) {
                 return Err(PeerError::Unreachable("the link is down".to_owned()));
             }
-            let response = self.targets[member].handle(request, None).await;
+            let handler = ServiceHandler(self.targets[member].clone());
+            let response = handler.handle(request, None).await;
             response.map_err(PeerError::Refused)
         })
     }
@@ -57,7 +58,7 @@ impl MockCluster {
         let cluster = Self {
             ring: Ring::new(MEMBERS.map(str::to_owned)),
             link: MockLink {
-                targets: MEMBERS.map(|name| (name, LocalTargets::default())).into(),
+                targets: MEMBERS.map(|name| (name, Arc::default())).into(),
                 queries: AtomicUsize::new(0),
                 is_down: AtomicBool::new(false),
             },

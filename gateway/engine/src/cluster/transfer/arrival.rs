@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{
-    ComponentTransfer, RETRY_INTERVAL, is_in_ring,
+    ComponentTransfer, RETRY_INTERVAL, TransferHandler, TransferRequest, is_in_ring,
     message::{EXPORTING, is_unsupported},
     other_owner_of, owner_of,
 };
@@ -221,11 +221,10 @@ impl ComponentTransfer {
                 return;
             }
 
-            let poll = self.cluster.send(member, self.poll_request(ring));
+            let (cluster, poll) = (&self.cluster, TransferRequest::poll(ring));
+            let poll = cluster.call::<TransferHandler>(member, &self.component, poll);
             match timeout(UNREACHABLE_TIMEOUT, poll).await {
-                Ok(Ok(ack)) if ack.message.as_deref() == Some(EXPORTING) => {
-                    last_response = Instant::now();
-                }
+                Ok(Ok(status)) if status == EXPORTING => last_response = Instant::now(),
                 Ok(Ok(_)) => return,
                 Ok(Err(error)) if is_unsupported(&error) => return,
                 Ok(Err(_)) | Err(_) => {}

@@ -18,8 +18,8 @@ use tokio::{
 };
 
 use super::{
-    ComponentTransfer, KeyedState, RETRY_INTERVAL, StateChunk, is_in_ring, message::is_unsupported,
-    other_owner_of,
+    ComponentTransfer, KeyedState, RETRY_INTERVAL, StateChunk, TransferHandler, TransferRequest,
+    is_in_ring, message::is_unsupported, other_owner_of,
 };
 use crate::cluster::{OwnershipSnapshot, PeerError};
 
@@ -65,7 +65,7 @@ impl StateExport {
     pub async fn send(&self, member: &str, chunk: StateChunk) -> Result<(), TransferError> {
         let transfer = &self.transfer;
         let bytes = chunk.body.len() as u64;
-        let request = transfer.chunk_request(self.owners.fingerprint(), chunk);
+        let request = TransferRequest::chunk(self.owners.fingerprint(), chunk);
         let deadline = Instant::now() + SEND_TIMEOUT;
 
         loop {
@@ -76,7 +76,11 @@ impl StateExport {
                 return Err(*error);
             }
 
-            match transfer.cluster.send(member, request.clone()).await {
+            let (cluster, id) = (&transfer.cluster, &transfer.component);
+            match cluster
+                .call::<TransferHandler>(member, id, request.clone())
+                .await
+            {
                 Ok(_) => {
                     transfer.sent_bytes.inc_by(bytes);
                     return Ok(());

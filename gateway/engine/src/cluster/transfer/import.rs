@@ -6,7 +6,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::{
     sync::{OnceCell, RwLock},
     time::Instant,
@@ -14,11 +13,11 @@ use tokio::{
 
 use super::{
     ComponentTransfer, KeyedState, StateChunk,
-    message::{EXPORTING, TransferMessage},
+    message::{EXPORTING, TransferRequest},
 };
 use crate::{
-    batch::{MemoryReservation, Refusal},
-    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::Refusal,
+    cluster::{PeerService, RequestMemory},
 };
 
 /// The number of chunks whose retries are recognised. A sender retries for a few seconds.
@@ -86,40 +85,32 @@ impl ComponentTransfer {
     }
 }
 
-pub(super) struct TransferHandler(pub(super) Weak<ComponentTransfer>);
+pub(in crate::cluster) struct TransferHandler(pub(super) Weak<ComponentTransfer>);
 
-impl PeerHandler for TransferHandler {
-    fn handle(
+impl PeerService for TransferHandler {
+    const NAME: &'static str = "state of ";
+    type Request = TransferRequest;
+    type Response = String;
+
+    async fn respond(
         &self,
-        request: PeerRequest,
-        reservation: Option<Arc<MemoryReservation>>,
-    ) -> PeerFuture<'_> {
-        Box::pin(async move {
-            let transfer = self.0.upgrade().ok_or_else(not_running)?;
-            let message = TransferMessage::decode(request.body).map_err(import_refusal)?;
-            let ring = request.ring;
-            let Some(chunk_id) = message.chunk_id else {
-                return Ok(PeerAck {
-                    message: (!transfer.has_exported(ring)).then(|| EXPORTING.to_owned()),
-                    ..PeerAck::default()
-                });
-            };
+        call: TransferRequest,
+        memory: RequestMemory,
+    ) -> Result<String, Refusal> {
+        let transfer = self.0.upgrade().ok_or_else(not_running)?;
+        let Some(chunk_id) = call.chunk_id else {
+            let is_finished = transfer.has_exported(call.ring);
+            return Ok(if is_finished { "" } else { EXPORTING }.to_owned());
+        };
 
-            let chunk = StateChunk {
-                revision: request.revision,
-                tenant: request.tenant,
-                metadata: request.metadata,
-                body: message.state,
-            };
-            // In a task, so that a sender's timeout cannot interrupt the import.
-            let task = tokio::spawn(async move {
-                let _reservation = reservation;
-                let import = transfer.import_chunk(ring, chunk);
-                transfer.importer.import_once(chunk_id, import).await
-            });
-            task.await.map_err(import_refusal)??;
-            Ok(PeerAck::default())
-        })
+        // In a task, so that a sender's timeout cannot interrupt the import.
+        let task = tokio::spawn(async move {
+            let _memory = memory;
+            let import = transfer.import_chunk(call.ring, call.chunk);
+            transfer.importer.import_once(chunk_id, import).await
+        });
+        task.await.map_err(import_refusal)??;
+        Ok(String::new())
     }
 }
 

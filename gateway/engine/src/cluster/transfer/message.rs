@@ -1,58 +1,77 @@
 //! The requests of a state transfer.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use prost::Message;
 
-use super::{ComponentTransfer, StateChunk};
+use super::StateChunk;
 use crate::{
     batch::{RefusalCause, Signal, Tenant},
-    cluster::{PeerError, PeerRequest},
+    cluster::{PeerError, PeerRequest, ServiceRequest},
 };
 
-/// The message of the response to a poll, while the export is not finished.
+/// The response to a poll, while the export is not finished.
 pub(super) const EXPORTING: &str = "exporting";
 
 /// A chunk, or a poll for the end of the recipient's export.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct TransferMessage {
+#[derive(Clone)]
+pub(in crate::cluster) struct TransferRequest {
+    pub(super) ring: Option<u64>,
     /// Random, and the same in retries. A poll has none.
-    #[prost(fixed64, optional, tag = "1")]
-    pub(super) chunk_id: Option<u64>,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(super) state: Bytes,
+    pub(in crate::cluster) chunk_id: Option<u64>,
+    pub(super) chunk: StateChunk,
 }
 
-impl ComponentTransfer {
-    /// The component ID itself is the name of the handler for the component's input.
-    pub(super) fn handler_name(&self) -> String {
-        format!("state of {}", self.component)
-    }
+#[derive(Clone, PartialEq, Message)]
+struct TransferBody {
+    #[prost(fixed64, optional, tag = "1")]
+    chunk_id: Option<u64>,
+    #[prost(bytes = "bytes", tag = "2")]
+    state: Bytes,
+}
 
-    pub(super) fn chunk_request(&self, ring: u64, chunk: StateChunk) -> PeerRequest {
-        self.build_request(ring, Some(rand::random()), chunk)
-    }
-
-    pub(super) fn poll_request(&self, ring: u64) -> PeerRequest {
-        self.build_request(ring, None, StateChunk::new(Tenant::default(), Bytes::new()))
-    }
-
-    fn build_request(&self, ring: u64, chunk_id: Option<u64>, chunk: StateChunk) -> PeerRequest {
-        let message = TransferMessage {
+impl TransferRequest {
+    pub(in crate::cluster) fn chunk(ring: u64, chunk: StateChunk) -> Self {
+        let (ring, chunk_id) = (Some(ring), Some(rand::random()));
+        Self {
+            ring,
             chunk_id,
-            state: chunk.body,
-        };
-        PeerRequest {
-            component: self.handler_name(),
-            // Each signal has its own queue, so polls do not wait behind chunks.
-            signal: chunk_id.map_or(Signal::Logs, |_| Signal::Metrics),
-            tenant: chunk.tenant,
-            metadata: chunk.metadata,
-            client: None,
-            ring: Some(ring),
-            otlp: None,
-            revision: chunk.revision,
-            body: message.encode_to_vec().into(),
+            chunk,
         }
+    }
+
+    pub(in crate::cluster) fn poll(ring: u64) -> Self {
+        Self {
+            chunk_id: None,
+            ..Self::chunk(ring, StateChunk::new(Tenant::default(), Bytes::new()))
+        }
+    }
+}
+
+impl ServiceRequest for TransferRequest {
+    fn write(self, wire: &mut PeerRequest) {
+        let (chunk_id, state) = (self.chunk_id, self.chunk.body);
+        // A send queue of their own, so that polls do not wait behind chunks.
+        wire.signal = chunk_id.map_or(wire.signal, |_| Signal::Metrics);
+        wire.tenant = self.chunk.tenant;
+        wire.metadata = self.chunk.metadata;
+        wire.ring = self.ring;
+        wire.revision = self.chunk.revision;
+        wire.body = TransferBody { chunk_id, state }.encode_to_vec().into();
+    }
+
+    fn read(wire: PeerRequest) -> Result<Self, impl Display> {
+        TransferBody::decode(wire.body).map(|body| Self {
+            ring: wire.ring,
+            chunk_id: body.chunk_id,
+            chunk: StateChunk {
+                revision: wire.revision,
+                tenant: wire.tenant,
+                metadata: wire.metadata,
+                body: body.state,
+            },
+        })
     }
 }
 

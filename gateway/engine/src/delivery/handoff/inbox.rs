@@ -8,11 +8,11 @@ use tokio::{sync::Mutex, time::Instant};
 use super::{
     identity::{LocalDestination, SourceDestination},
     rules,
-    wire::{HANDLER, HandoffChunk, HandoffRecord, OfferResponse},
+    wire::{HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
-    batch::{MemoryReservation, QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
-    cluster::{HandlerGuard, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::{QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
+    cluster::{HandlerGuard, Json, PeerService, RequestMemory},
     delivery::{DeadLetters, QueuedAccounts},
     graph::QueueRevisions,
     services::{AddressDifference, Services},
@@ -121,8 +121,7 @@ impl HandoffInbox {
 
     /// Accepts chunks from cluster members until the result is dropped.
     pub fn serve_peers(&self) -> HandlerGuard {
-        let handler = Arc::new(self.clone());
-        self.services.cluster().register_handler(HANDLER, handler)
+        self.services.cluster().serve("", Arc::new(self.clone()))
     }
 
     /// Waits for the commit in progress, and refuses all later data.
@@ -399,21 +398,13 @@ fn reserve_capacity(
     Ok(())
 }
 
-impl PeerHandler for HandoffInbox {
-    fn handle(
-        &self,
-        request: PeerRequest,
-        reservation: Option<Arc<MemoryReservation>>,
-    ) -> PeerFuture<'_> {
-        Box::pin(async move {
-            let _reservation = reservation;
-            match self.receive(request.body).await {
-                Ok(response) => Ok(PeerAck {
-                    message: response.map(|response| serde_json::json!(response).to_string()),
-                    ..PeerAck::default()
-                }),
-                Err(error) => Err(Refusal::unavailable("handoff", error.to_string())),
-            }
-        })
+impl PeerService for HandoffInbox {
+    const NAME: &'static str = "queue-handoff";
+    type Request = Bytes;
+    type Response = Option<Json<OfferResponse>>;
+
+    async fn respond(&self, chunk: Bytes, _: RequestMemory) -> Result<Self::Response, Refusal> {
+        let response = self.receive(chunk).await.map(|offer| offer.map(Json));
+        response.map_err(|error| Refusal::unavailable("handoff", error.to_string()))
     }
 }

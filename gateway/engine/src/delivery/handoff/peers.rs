@@ -6,12 +6,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{
-    HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, OfferResponse, wire::HANDLER,
+    HandoffInbox, HandoffPurpose, HandoffSource, HandoffSummary, HandoffTarget, OfferResponse,
 };
 use crate::{
-    batch::{RequestMetadata, Tenant},
     boxed,
-    cluster::{ClusterNode, HANDOFF_OVERLAP, PeerError, PeerRequest},
+    cluster::{ClusterNode, HANDOFF_OVERLAP, PeerError},
     services::Services,
 };
 
@@ -43,25 +42,9 @@ impl HandoffTarget for ClusterNode {
         node: &'a str,
         chunk: Bytes,
     ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>> {
-        let request = PeerRequest {
-            component: HANDLER.to_owned(),
-            // The protocol requires a signal, but the handler reads it from the queue's name.
-            signal: crate::batch::Signal::Logs,
-            tenant: Tenant::default(),
-            metadata: RequestMetadata::default(),
-            client: None,
-            ring: None,
-            otlp: None,
-            revision: None,
-            body: chunk,
-        };
         Box::pin(async move {
-            let Some(response) = Self::send(self, node, request).await?.message else {
-                return Ok(None);
-            };
-            serde_json::from_str(&response).map_err(|error| {
-                PeerError::Unreachable(format!("invalid response to a handoff: {error}"))
-            })
+            let response = self.call::<HandoffInbox>(node, "", chunk).await?;
+            Ok(response.map(|offer| offer.0))
         })
     }
 }

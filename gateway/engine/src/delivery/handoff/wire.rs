@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{batch::PeerRevision, services::AddressDigest};
 
-/// The name of the peer handler.
-pub(super) const HANDLER: &str = "queue-handoff";
-
 /// The value of [`HandoffChunk::required_backend`] for a destination that has no address.
 pub(super) const NO_ADDRESS: u64 = 0;
 

@@ -4,8 +4,8 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use engine::{
-    batch::{MemoryReservation, RequestMetadata, Signal, Tenant},
-    cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
+    batch::Refusal,
+    cluster::{ClusterNode, PeerService, RequestMemory},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -27,20 +27,19 @@ impl<const N: usize> PeerCheckpoints<N> {
     }
 }
 
-impl<const N: usize> PeerHandler for PeerCheckpoints<N> {
-    fn handle(&self, request: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
-        let entries = request.body.chunks_exact((1 + N) * size_of::<u64>());
+impl<const N: usize> PeerService for PeerCheckpoints<N> {
+    const NAME: &'static str = "positions of ";
+    type Request = Bytes;
+    type Response = ();
+
+    async fn respond(&self, positions: Bytes, _: RequestMemory) -> Result<(), Refusal> {
+        let entries = positions.chunks_exact((1 + N) * size_of::<u64>());
         self.0.lock().extend(entries.map(|mut entry| {
             let target = entry.get_u64();
             (target, std::array::from_fn(|_| entry.get_u64()))
         }));
-        Box::pin(async { Ok(PeerAck::default()) })
+        Ok(())
     }
-}
-
-/// The component ID itself is the name of the handler for handoffs.
-pub(super) fn handler_name(component: &str) -> String {
-    format!("positions of {component}")
 }
 
 pub(super) fn encode_positions<const N: usize>(
@@ -55,18 +54,10 @@ pub(super) fn encode_positions<const N: usize>(
 }
 
 /// Failures are ignored: a member with an older checkpoint, or none, only rereads more lines.
-pub(super) async fn send_to_peers(cluster: ClusterNode, component: Arc<str>, body: Bytes) {
-    let request = PeerRequest {
-        component: handler_name(&component),
-        signal: Signal::Logs,
-        tenant: Tenant::default(),
-        metadata: RequestMetadata::default(),
-        client: None,
-        ring: None,
-        otlp: None,
-        revision: None,
-        body,
-    };
+pub(super) async fn send_to_peers<const N: usize>(cluster: ClusterNode, id: Arc<str>, body: Bytes) {
     let peers = cluster.active_peers();
-    join_all(peers.iter().map(|peer| cluster.send(peer, request.clone()))).await;
+    let calls = peers
+        .iter()
+        .map(|peer| cluster.call::<PeerCheckpoints<N>>(peer, &id, body.clone()));
+    join_all(calls).await;
 }

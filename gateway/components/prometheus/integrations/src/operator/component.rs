@@ -24,7 +24,7 @@ use support::{
         schedule::{Plan, is_same_plan},
         status::TargetStatuses,
     },
-    sharding::{HandoffInbox, LocalShard},
+    sharding::LocalShard,
     shared_fanout::SharedFanout,
 };
 use syntax::Object;
@@ -139,9 +139,8 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
 
         let clustering = common.clustering.as_ref();
         let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
-            let handoff_inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
             let cluster = self.ctx.services().cluster();
-            cluster.register_handler(self.ctx.id(), handoff_inbox)
+            cluster.serve(self.ctx.id(), state.handoffs.clone())
         });
 
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::BatchRouting,
-    cluster::{PeerRequest, RingKey},
+    cluster::RingKey,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
@@ -24,7 +24,7 @@ use support::{
         status::TargetStatuses,
         target::ResolvedTarget,
     },
-    sharding::{ClusteringBlock, Handoffs},
+    sharding::{ClusteringBlock, Handoffs, ItemHandoff},
     shared_fanout::SharedFanout,
 };
 use tokio::{
@@ -332,12 +332,12 @@ impl Scraper for JobContext {
         collector.last_scraped < due
     }
 
-    async fn hand_off(&self, target: u64, collector: Self::Memory) -> Option<PeerRequest> {
+    async fn hand_off(&self, target: u64, collector: Self::Memory) -> Option<ItemHandoff> {
         let handoff = staleness_handoff::TargetHandoff {
             series: collector.hand_off(),
             last_scraped: collector.last_scraped,
         };
-        staleness_handoff::encode_handoff(self.ctx.id(), target, handoff).await
+        staleness_handoff::encode_handoff(target, handoff).await
     }
 
     /// Marks all series of removed targets stale.

@@ -7,13 +7,9 @@
 //! lookback.
 
 use bytes::Bytes;
-use engine::{
-    batch::{Codec, offload},
-    cluster::PeerRequest,
-};
+use engine::batch::{Codec, offload};
 use prost::Message;
-use protos::Signal;
-use support::sharding::{Handoffs, peer_request};
+use support::sharding::{Handoffs, ItemHandoff};
 
 /// Maximum total label size of a handoff, about 100,000 series. More series are not handed off.
 pub(super) const BYTES_MAX: usize = 16 << 20;
@@ -40,11 +36,7 @@ pub(super) struct TargetHandoff {
 }
 
 /// Encodes a handoff with the target's hash. Returns `None` if it is empty.
-pub(super) async fn encode_handoff(
-    component: &str,
-    target: u64,
-    handoff: TargetHandoff,
-) -> Option<PeerRequest> {
+pub(super) async fn encode_handoff(target: u64, handoff: TargetHandoff) -> Option<ItemHandoff> {
     let bytes = handoff
         .series
         .iter()
@@ -56,7 +48,7 @@ pub(super) async fn encode_handoff(
 
     let pack = move || Codec::Zstd.compress(&handoff.encode_to_vec());
     let packed = offload(bytes, pack).await.ok()?;
-    Some(peer_request(component, Signal::Metrics, target, &packed))
+    Some(ItemHandoff::series(target, packed))
 }
 
 /// Takes the handoff for a target. It is empty if none has arrived.
@@ -76,10 +68,7 @@ pub(super) async fn receive_handoff(handoffs: &Handoffs, target: u64) -> TargetH
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use engine::cluster::PeerHandler;
-    use support::sharding::HandoffInbox;
+    use engine::cluster::PeerService;
 
     use super::*;
 
@@ -93,16 +82,13 @@ mod tests {
 
     #[tokio::test]
     async fn handoff_round_trips() {
-        let handoffs = Arc::new(Handoffs::default());
-        let handoff_inbox = HandoffInbox(handoffs.clone());
+        let handoffs = Handoffs::default();
         let left = TargetHandoff {
             series: sample_series(1000, 50),
             last_scraped: 9,
         };
-        let peer_request = encode_handoff("prometheus.scrape.a", 7, left.clone()).await;
-        let peer_request = peer_request.unwrap();
-        assert_eq!(peer_request.component, "prometheus.scrape.a");
-        handoff_inbox.handle(peer_request, None).await.unwrap();
+        let request = encode_handoff(7, left.clone()).await.unwrap();
+        handoffs.respond(request, None).await.unwrap();
         assert_eq!(receive_handoff(&handoffs, 7).await, left);
         assert_eq!(
             receive_handoff(&handoffs, 7).await,
@@ -112,16 +98,13 @@ mod tests {
 
     #[tokio::test]
     async fn handoff_without_series_keeps_the_time_of_the_last_scrape() {
-        let handoffs = Arc::new(Handoffs::default());
+        let handoffs = Handoffs::default();
         let handoff = TargetHandoff {
             series: Vec::new(),
             last_scraped: 9,
         };
-        let request = encode_handoff("c", 1, handoff).await.unwrap();
-        HandoffInbox(handoffs.clone())
-            .handle(request, None)
-            .await
-            .unwrap();
+        let request = encode_handoff(1, handoff).await.unwrap();
+        handoffs.respond(request, None).await.unwrap();
 
         let received = receive_handoff(&handoffs, 1).await;
         assert!(received.series.is_empty());
@@ -130,17 +113,10 @@ mod tests {
 
     #[tokio::test]
     async fn empty_and_corrupt_handoffs_are_skipped() {
-        assert!(
-            encode_handoff("c", 1, TargetHandoff::default())
-                .await
-                .is_none()
-        );
-        let handoffs = Arc::new(Handoffs::default());
-        let nonsense = peer_request("c", Signal::Metrics, 1, b"nonsense");
-        HandoffInbox(handoffs.clone())
-            .handle(nonsense, None)
-            .await
-            .unwrap();
+        assert!(encode_handoff(1, TargetHandoff::default()).await.is_none());
+        let handoffs = Handoffs::default();
+        let nonsense = ItemHandoff::series(1, "nonsense".into());
+        handoffs.respond(nonsense, None).await.unwrap();
         assert_eq!(
             receive_handoff(&handoffs, 1).await,
             TargetHandoff::default()
