@@ -300,17 +300,18 @@ pub struct RunOptions {
     )]
     pub dead_letter_max_age: Duration,
 
-    /// How long to remember OTLP and profile requests for deduplication, such as 10m. If a client
-    /// resends a request because it missed the response, Corten acknowledges it again but delivers
-    /// it only once. Requests are duplicates if their tenant, retained headers and body are
-    /// identical. With 0s, only retries from another Corten are deduplicated, for 10m
+    /// How long to remember all OTLP and profile requests for deduplication, such as 10m. If a
+    /// client resends a request because it missed the response, Corten acknowledges it again but
+    /// delivers it only once. Requests are duplicates if their tenant, retained headers and body
+    /// are identical. By default, only requests with timestamped delta points, and spans that reach
+    /// a connector that counts them, are deduplicated, for 10m. 0s turns that off. Retries from
+    /// another Corten are always deduplicated
     #[arg(
         long = "storage.deduplication-window",
-        default_value = "0s",
         value_name = "DURATION",
         value_parser = duration
     )]
-    pub repeat_window: Duration,
+    pub repeat_window: Option<Duration>,
 
     /// How long to keep delivering queued data during shutdown, such as 2m. Shutdown ends as soon as
     /// nothing is queued, and undelivered data stays in the WAL. 0s does not flush or wait. Default:

@@ -14,7 +14,7 @@ mod routing_counters;
 mod split_context;
 
 pub(crate) use component_lifetime::{PROGRESS_PREFIX, remove_journal};
-pub use dedup::REQUEST_ID_WINDOW;
+pub use dedup::DEFAULT_DEDUPLICATION_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{RouterRegistration, ShardFormat, ShardRouter};
 pub use routing_counters::RoutingCounters;

@@ -59,6 +59,18 @@ use crate::{
 /// The WAL creates one queue at a time, so more threads would only wait.
 const CONCURRENT_OPENS: usize = 4;
 
+/// The requests whose retries are acknowledged without being stored again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeduplicationScope {
+    /// Those from another Corten, which have an ID.
+    RequestIds,
+    /// Also those that would inflate a total, and that no client repeats on purpose: delta points
+    /// with timestamps, and spans that reach a component that counts them.
+    Counted,
+    /// All OTLP requests and timestamped profiles.
+    All,
+}
+
 /// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Services {
@@ -71,7 +83,9 @@ struct ServicesInner {
     wal: OnceLock<wal::Wal>,
     cluster: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
-    requires_request_ids: OnceLock<()>,
+    deduplication: OnceLock<DeduplicationScope>,
+    /// Has one reference per component that counts spans, plus one.
+    span_counters: Arc<()>,
     memory: MemoryBudget,
     api_memory: MemoryBudget,
     scrape_connections: OnceLock<Arc<tokio::sync::Semaphore>>,
@@ -132,7 +146,8 @@ impl Services {
             wal: OnceLock::new(),
             cluster: OnceLock::new(),
             storage: OnceLock::new(),
-            requires_request_ids: OnceLock::new(),
+            deduplication: OnceLock::new(),
+            span_counters: Arc::default(),
             api_memory: MemoryBudget::new(plan.api_responses),
             listeners: ListenerRegistry::new(&metrics).with_memory(memory.clone()),
             memory,
@@ -219,16 +234,23 @@ impl Services {
         self.shared.wal.get()
     }
 
-    /// Restricts deduplication to requests that have an ID.
-    pub fn require_request_ids(&self) {
-        self.shared.requires_request_ids.get_or_init(|| ());
+    /// Restricts deduplication, before any component runs. Otherwise it covers all requests.
+    pub fn set_deduplication(&self, scope: DeduplicationScope) {
+        self.shared.deduplication.get_or_init(|| scope);
     }
 
-    /// Whether requests are deduplicated by their content.
-    pub fn remembers_requests(&self) -> bool {
-        let wal = self.shared.wal.get();
-        wal.is_some_and(wal::Wal::remembers_requests)
-            && self.shared.requires_request_ids.get().is_none()
+    /// The requests that are deduplicated.
+    pub fn deduplication(&self) -> DeduplicationScope {
+        if !self.opened_wal().is_some_and(wal::Wal::remembers_requests) {
+            return DeduplicationScope::RequestIds;
+        }
+        let scope = self.shared.deduplication.get().copied();
+        scope.unwrap_or(DeduplicationScope::All)
+    }
+
+    /// Each component that counts spans holds a clone.
+    pub(crate) fn span_counters(&self) -> &Arc<()> {
+        &self.shared.span_counters
     }
 
     /// Installs the cluster node, before any component runs. Without it the node runs standalone.

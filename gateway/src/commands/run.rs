@@ -178,9 +178,11 @@ async fn run_gateway(
     }
     critical_tasks::watch_wal(&wal);
     services.open(wal);
-    if options.repeat_window.is_zero() {
-        services.require_request_ids();
-    }
+    services.set_deduplication(match options.repeat_window {
+        None => engine::services::DeduplicationScope::Counted,
+        Some(window) if window.is_zero() => engine::services::DeduplicationScope::RequestIds,
+        Some(_) => engine::services::DeduplicationScope::All,
+    });
     warn_if_ephemeral(&options.storage);
     services.set_storage(options.storage.clone());
     engine::task::spawn(support::positions::expire_positions(services.clone()));
@@ -459,11 +461,8 @@ async fn open_wal(
 ) -> Result<Result<wal::Wal, wal::OpenError>, CommandError> {
     let mut storage = wal::Options::new(path).within(memory.limit()).on_its_disk();
     storage.budget_bytes = options.storage_budget;
-    storage.request_age = if options.repeat_window.is_zero() {
-        engine::ingest::REQUEST_ID_WINDOW
-    } else {
-        options.repeat_window
-    };
+    let window = options.repeat_window.filter(|window| !window.is_zero());
+    storage.request_age = window.unwrap_or(engine::ingest::DEFAULT_DEDUPLICATION_WINDOW);
     let mut limits = wal::SharedDiskLimits::default();
     let is_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty());
     limits.min_free = options

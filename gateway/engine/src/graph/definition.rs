@@ -73,6 +73,8 @@ pub struct Definition {
     pub(super) is_deferrable: bool,
     /// Whether its input accepts OTLP profiles.
     pub(super) accepts_profiles: bool,
+    /// Whether a duplicate span changes the totals that it produces.
+    pub(super) counts_spans: bool,
     /// The other OTLP signals that its input can accept.
     pub(super) input_signals: InputSignals,
     /// Set if it reads logs from a position.
@@ -109,6 +111,7 @@ impl Definition {
             read: None,
             is_deferrable: false,
             accepts_profiles: false,
+            counts_spans: false,
             input_signals: C::INPUT_SIGNALS,
             reader: None,
             declared_role: None,
@@ -148,6 +151,15 @@ impl Definition {
     pub const fn with_profiles(self) -> Self {
         Self {
             accepts_profiles: true,
+            ..self
+        }
+    }
+
+    /// Marks a component that counts spans. Retries of the spans that reach it are deduplicated.
+    #[must_use]
+    pub const fn counting_spans(self) -> Self {
+        Self {
+            counts_spans: true,
             ..self
         }
     }

@@ -1,10 +1,44 @@
-//! Finds the components that an output's metrics reach. A reload can change them without restarting
+//! Finds the components that an output's data reaches. A reload can change them without restarting
 //! the source, so results must not be cached.
 
 use std::{collections::HashSet, sync::Arc};
 
 use super::{ComponentContext, ComponentPort, upstream::live_links};
-use crate::batch::{Consumer, MetricUnit};
+use crate::{
+    batch::{Consumer, MetricUnit},
+    services::Services,
+};
+
+type OutputPorts = Arc<[Arc<ComponentPort>]>;
+
+/// Follows outputs to all components that they reach, directly or not.
+fn reachable_ports(
+    mut outputs: Vec<OutputPorts>,
+    outputs_of: impl Fn(&ComponentPort) -> Vec<OutputPorts>,
+) -> Vec<Arc<ComponentPort>> {
+    let mut visited = HashSet::new();
+    let mut found = Vec::new();
+    while let Some(ports) = outputs.pop() {
+        for port in ports.iter() {
+            if visited.insert(Arc::as_ptr(port)) {
+                outputs.extend(outputs_of(port));
+                found.push(port.clone());
+            }
+        }
+    }
+    found
+}
+
+impl ComponentPort {
+    /// Whether the spans that this component sends can reach a component that counts them.
+    pub(crate) fn feeds_span_counter(&self, services: &Services) -> bool {
+        let outputs_of = |port: &Self| live_links(&port.span_outputs);
+        Arc::strong_count(services.span_counters()) > 1
+            && reachable_ports(outputs_of(self), outputs_of)
+                .iter()
+                .any(|port| port.span_counter.is_some())
+    }
+}
 
 /// The components that can receive some metrics, directly or not.
 #[derive(Debug)]
@@ -16,18 +50,10 @@ impl MetricConsumers {
         Self::find(live_links(&ctx.port.downstream))
     }
 
-    pub(super) fn find(mut outputs: Vec<Arc<[Arc<ComponentPort>]>>) -> Self {
-        let mut visited = HashSet::new();
-        let mut found = Vec::new();
-        while let Some(ports) = outputs.pop() {
-            for port in ports.iter() {
-                if visited.insert(Arc::as_ptr(port)) {
-                    outputs.extend(live_links(&port.downstream));
-                    found.push(port.clone());
-                }
-            }
-        }
-        Self(found)
+    pub(super) fn find(outputs: Vec<OutputPorts>) -> Self {
+        Self(reachable_ports(outputs, |port| {
+            live_links(&port.downstream)
+        }))
     }
 
     /// Whether the metrics are converted to OTLP, or already are OTLP.

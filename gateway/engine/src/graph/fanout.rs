@@ -68,6 +68,9 @@ impl Fanout {
         if signal.is_none_or(|signal| signal == Signal::Metrics) {
             push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
         }
+        if signal.is_none_or(|signal| signal == Signal::Traces) {
+            push_link(&ctx.port.span_outputs, Arc::downgrade(&self.ports));
+        }
         ctx.port.headers.add_output(&self.ports);
         self.origin = Some(origin);
         self

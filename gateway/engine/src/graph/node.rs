@@ -94,6 +94,9 @@ impl ComponentSlot {
         let mut port = ComponentPort::new(node.id.clone(), &services, health.states());
         port.accepts_profiles =
             matches!(node.kind, BlockKind::Component(definition) if definition.accepts_profiles);
+        if matches!(node.kind, BlockKind::Component(definition) if definition.counts_spans) {
+            port.span_counter = Some(services.span_counters().clone());
+        }
         Self {
             port: Arc::new(port),
             health,

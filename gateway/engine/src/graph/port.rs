@@ -64,6 +64,8 @@ pub struct ComponentPort {
     needs_output: AtomicBool,
     has_logged_dead_end: AtomicBool,
     pub(super) accepts_profiles: bool,
+    /// Set if the component counts spans.
+    pub(super) span_counter: Option<Arc<()>>,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     revisions: OnceLock<Arc<QueueRevisions>>,
     /// Has one reference per uncommitted batch, plus one.
@@ -74,6 +76,8 @@ pub struct ComponentPort {
     pub(super) headers: HeaderLinks,
     /// The consumers of each output that can carry metrics, for as long as the output exists.
     pub(super) downstream: Arc<OutputLinks>,
+    /// The same for spans.
+    pub(super) span_outputs: OutputLinks,
     states: StateList,
 }
 
@@ -100,6 +104,7 @@ impl ComponentPort {
             needs_output: AtomicBool::new(false),
             has_logged_dead_end: AtomicBool::new(false),
             accepts_profiles: false,
+            span_counter: None,
             reload_state: OnceLock::new(),
             revisions: OnceLock::new(),
             in_flight: Arc::default(),
@@ -107,6 +112,7 @@ impl ComponentPort {
             upstream: UpstreamLinks::default(),
             headers: HeaderLinks::default(),
             downstream: Arc::default(),
+            span_outputs: Mutex::default(),
             states: states.clone(),
         }
     }

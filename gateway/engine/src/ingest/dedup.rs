@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use protos::{Metric, otlp::metrics::v1::AggregationTemporality};
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -15,8 +16,8 @@ use crate::{
     net::forwarding::REQUEST_ID,
 };
 
-/// How long the IDs of requests from another Corten are kept, unless a window is configured.
-pub const REQUEST_ID_WINDOW: Duration = Duration::from_secs(10 * 60);
+/// How long the keys of requests are kept, unless a window is configured.
+pub const DEFAULT_DEDUPLICATION_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// Removes an incoming request's ID from its metadata, where it would prevent merging, and returns
 /// the key for it. The key covers the body, because the shards of a request share its ID. It omits
@@ -32,9 +33,31 @@ pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal:
     truncate_digest(hasher)
 }
 
+/// Whether a metrics request has a delta point with a timestamp. Without one, equal requests can be
+/// separate increments.
+pub(super) fn has_dated_deltas(body: &[u8]) -> bool {
+    let scopes = protos::resources(body).flat_map(|resource| resource.scopes());
+    let mut metrics = scopes.flat_map(|scope| scope.entries()).map(Metric::new);
+    metrics.any(|metric| {
+        metric.temporality() == AggregationTemporality::Delta as i32
+            && metric.points().any(|point| point.time_unix_nano() != 0)
+    })
+}
+
+/// Like [`request_key`], but reduces an OTLP body with a fast hash first. The tenant still enters
+/// the cryptographic hash, so a constructed collision affects no other tenant.
+pub(super) fn fast_request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+    hash_request(component, batch, true)
+}
+
+/// The key for a configured window. The WAL of an earlier version holds these keys.
+pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+    hash_request(component, batch, false)
+}
+
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
-pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+fn hash_request(component: &str, batch: &Batch, reduces_body: bool) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
@@ -61,15 +84,18 @@ pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::Request
     }
 
     match &batch.payload {
-        // The retry of a shard may come through another node, and be compressed differently.
-        Payload::Otlp(otlp) if otlp.shard_compression().is_some() => {
-            add(Codec::Identity.as_str().as_bytes());
-            add(&otlp.bytes().ok()?);
-        }
         Payload::Otlp(otlp) => {
-            let frame = otlp.frame();
-            add(frame.codec.as_str().as_bytes());
-            add(&frame.bytes);
+            // The retry of a shard may come through another node, and be compressed differently.
+            let (codec, body) = match otlp.shard_compression() {
+                Some(_) => (Codec::Identity, otlp.bytes().ok()?),
+                None => (otlp.frame().codec, otlp.frame().bytes.clone()),
+            };
+            add(codec.as_str().as_bytes());
+            if reduces_body {
+                add(&xxh3_128(&body).to_le_bytes());
+            } else {
+                add(&body);
+            }
         }
         Payload::OtlpProfiles(profiles) => add(&profiles.body),
         Payload::Pyroscope(pyroscope) => {
@@ -153,7 +179,8 @@ mod tests {
     #[test]
     fn only_identical_requests_have_the_same_key() {
         let first = request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
-        assert!(first.is_some());
+        let fast = fast_request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
+        assert!(first.is_some() && fast.is_some());
         assert_eq!(
             first,
             request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"))
@@ -167,6 +194,7 @@ mod tests {
             ("a", otlp_batch(Signal::Logs, "t", "hb", "ody")),
         ] {
             assert_ne!(request_key(component, &batch), first);
+            assert_ne!(fast_request_key(component, &batch), fast);
         }
         let mut own = otlp_batch(Signal::Logs, "t", "h", "body");
         own.context.own = true;

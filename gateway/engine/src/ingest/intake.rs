@@ -21,7 +21,7 @@ use crate::{
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
-    services::Services,
+    services::{DeduplicationScope, Services},
     telemetry::RequestDurations,
     tenancy::{SignalUsage, TenantRegistry},
 };
@@ -287,9 +287,7 @@ impl Intake {
         let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = match dedup::take_request_id(&self.component, &mut batch) {
             _ if !may_repeat => None,
-            None if self.services.remembers_requests() => {
-                dedup::request_key(&self.component, &batch)
-            }
+            None => self.content_key(&batch),
             key => key,
         };
         // Held so that no other allocation can reuse its address, which is compared below.
@@ -372,6 +370,32 @@ impl Intake {
             Err(refusal) => self.refuse(signal, &tenant, refusal, items),
         }
         result
+    }
+
+    /// The key of a request without an ID, if it is deduplicated.
+    fn content_key(&self, batch: &Batch) -> Option<wal::RequestKey> {
+        match self.services.deduplication() {
+            DeduplicationScope::All => dedup::request_key(&self.component, batch),
+            DeduplicationScope::Counted if self.is_counted(batch) => {
+                dedup::fast_request_key(&self.component, batch)
+            }
+            DeduplicationScope::Counted | DeduplicationScope::RequestIds => None,
+        }
+    }
+
+    /// Whether a client can retry the batch, and a retry would inflate a total.
+    fn is_counted(&self, batch: &Batch) -> bool {
+        let (Backpressure::Retry, Payload::Otlp(otlp)) = (self.backpressure, &batch.payload) else {
+            return false;
+        };
+        match otlp.signal() {
+            protos::Signal::Logs => false,
+            protos::Signal::Metrics => otlp.bytes().is_ok_and(|it| dedup::has_dated_deltas(&it)),
+            protos::Signal::Traces => {
+                let port = self.port.upgrade();
+                port.is_some_and(|port| port.feeds_span_counter(&self.services))
+            }
+        }
     }
 
     /// Counts the rejected items of an accepted batch under their reasons.

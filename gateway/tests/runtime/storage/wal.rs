@@ -87,6 +87,89 @@ fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_retries_that_would_inflate_a_total_are_deduplicated_by_default() {
+    let sum = |temporality: u8, time: &str| {
+        let point = json!({ "asInt": "1", "timeUnixNano": time });
+        let sum = json!({ "aggregationTemporality": temporality, "dataPoints": [point] });
+        let metrics = json!([{ "name": "calls", "sum": sum }]);
+        json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": metrics }] }] })
+    };
+    let span = json!({ "traceId": "ab".repeat(16), "spanId": "cd".repeat(8), "name": "get" });
+    let traces = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] });
+    let line = json!({ "body": { "stringValue": "ok" }, "timeUnixNano": "5" });
+    let logs = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [line] }] }] });
+    // The receiver, the request, and whether its retry is a duplicate by default.
+    let requests = [
+        (0, "traces", traces.clone(), true),
+        (1, "traces", traces, false),
+        (1, "logs", logs, false),
+        (1, "metrics", sum(1, "5"), true),
+        (1, "metrics", sum(1, "0"), false),
+        (1, "metrics", sum(2, "5"), false),
+    ];
+
+    for (window, is_on) in [
+        (None, true),
+        (Some("--storage.deduplication-window=0s"), false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let free = ports::free(3).unwrap();
+        let (sampled, plain, away) = (free[0], free[1], free[2]);
+        let configuration = format!(
+            r#"otelcol.receiver.otlp "sampled" {{
+                http {{ endpoint = "{sampled}" }}
+                output {{ traces = [otelcol.processor.tail_sampling.all.input] }}
+            }}
+            otelcol.processor.tail_sampling "all" {{
+                policy {{
+                    name = "all"
+                    type = "always_sample"
+                }}
+                output {{ traces = [otelcol.connector.count.all.input] }}
+            }}
+            otelcol.receiver.otlp "plain" {{
+                http {{ endpoint = "{plain}" }}
+                output {{
+                    logs    = [otelcol.connector.count.all.input]
+                    metrics = [otelcol.exporter.otlphttp.away.input]
+                    traces  = [otelcol.exporter.otlphttp.away.input]
+                }}
+            }}
+            otelcol.connector.count "all" {{
+                output {{ metrics = [otelcol.exporter.otlphttp.away.input] }}
+            }}
+            otelcol.exporter.otlphttp "away" {{
+                client {{ endpoint = "http://{away}" }}
+            }}"#
+        );
+        let flags = Vec::from_iter(window.into_iter().chain(["--stability.level=experimental"]));
+        let gateway = test_support::Gateway::start(directory.path(), &configuration, &flags);
+        let gateway = gateway.await.unwrap();
+
+        let mut expected = 0;
+        for (receiver, signal, body, is_duplicate) in &requests {
+            let (address, path) = (free[*receiver].to_string(), format!("/v1/{signal}"));
+            let json = [("content-type", "application/json")];
+            for _ in 0..2 {
+                let body = body.to_string();
+                let response =
+                    test_support::http_request(&address, Method::POST, &path, &json, body);
+                assert_eq!(response.await.unwrap().0, 200);
+            }
+
+            expected += u64::from(*is_duplicate && is_on);
+            let metrics = gateway.get("/metrics").await.unwrap().1;
+            let rows = metrics
+                .lines()
+                .filter(|row| row.contains("outcome=\"repeated\""));
+            let values = rows.map(|row| row.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
+            assert_eq!(values.sum::<u64>(), expected, "{window:?}: {body}");
+        }
+        gateway.kill().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_reports_the_limit_of_a_shared_file_system() {
     let budget = "--storage.default-budget=200MiB";
     for (flags, mebibytes, warns) in [

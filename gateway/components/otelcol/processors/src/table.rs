@@ -13,11 +13,13 @@ pub static TABLE: &[Definition] = &[
         "otelcol.connector.count",
         Stability::Experimental,
     )
+    .counting_spans()
     .runs_in_tests(),
     Definition::component::<connector::exceptions::Component>(
         "otelcol.connector.exceptions",
         Stability::Experimental,
     )
+    .counting_spans()
     .with_queue()
     .with_orphan(&OTLP_ORPHAN)
     .runs_in_tests(),
@@ -33,6 +35,7 @@ pub static TABLE: &[Definition] = &[
         .with_profiles()
         .runs_in_tests(),
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
+        .counting_spans()
         .with_queue()
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
@@ -40,9 +43,11 @@ pub static TABLE: &[Definition] = &[
         "otelcol.connector.signaltometrics",
         Stability::Experimental,
     )
+    .counting_spans()
     .runs_in_tests(),
     component::<connector::spanlogs::Component>("otelcol.connector.spanlogs").runs_in_tests(),
     component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics")
+        .counting_spans()
         .with_queue()
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
