@@ -29,6 +29,8 @@ pub struct ShutdownState {
     draining: CancellationToken,
     limits: OnceLock<DrainLimits>,
     timeouts: Mutex<HashMap<Arc<str>, Duration>>,
+    /// The queues that keep their data, each with the items that it had accepted by then.
+    retained: Mutex<HashMap<Arc<str>, u64>>,
 }
 
 impl ShutdownState {
@@ -63,6 +65,18 @@ impl ShutdownState {
     pub async fn flush_due(&self) {
         self.draining().await;
         tokio::time::sleep(FLUSH_DELAY).await;
+    }
+
+    /// Declares that a queue keeps its remaining data for the next run. The drain waits for it again
+    /// only if it accepts more.
+    pub fn retain_queue(&self, queue: &wal::QueueStats) {
+        let mut retained = self.retained.lock();
+        retained.insert(Arc::from(&*queue.name), queue.accepted);
+    }
+
+    /// Whether the drain has nothing left to wait for in a queue that has data.
+    pub fn is_retained(&self, queue: &wal::QueueStats) -> bool {
+        self.retained.lock().get(&*queue.name) == Some(&queue.accepted)
     }
 
     /// Overrides the drain timeout for one component. `None` removes the override.

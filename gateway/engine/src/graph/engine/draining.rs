@@ -71,8 +71,9 @@ pub(super) fn pending_queues(services: &Services, component: &str) -> Vec<(Strin
     let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
     let deliverable = pending.filter_map(|queue| {
         let (owner, _) = QueueKey::parse(&queue.name)?;
-        let counts =
-            component_of(owner) == component && !services.queues().is_stranded(&queue.name);
+        let counts = component_of(owner) == component
+            && !services.queues().is_stranded(&queue.name)
+            && !services.shutdown().is_retained(queue);
         counts.then(|| (owner.to_owned(), queue.items))
     });
     deliverable.collect()
