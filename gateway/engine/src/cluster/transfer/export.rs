@@ -53,6 +53,11 @@ pub struct StateExport {
 }
 
 impl StateExport {
+    /// The ring of this export.
+    pub fn ownership(&self) -> &Arc<OwnershipSnapshot> {
+        &self.owners
+    }
+
     /// The member to which a key's state must be sent, or `None` if it stays on this node.
     pub fn new_owner(&self, key: RingKey) -> Option<&str> {
         other_owner_of(&self.owners, key)

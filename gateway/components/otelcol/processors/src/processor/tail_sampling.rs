@@ -1,7 +1,7 @@
 //! Samples complete traces by policies that consider all their spans.
 //!
 //! Pending spans are stored in the WAL instead of in memory. They are acknowledged once they are on
-//! disk, and after a crash the same traces are still decided.
+//! disk, and after a restart or a crash the same traces are still decided.
 //!
 //! ```alloy
 //! otelcol.processor.tail_sampling "default" {
@@ -36,7 +36,9 @@ mod decision;
 mod journal;
 mod lead_span;
 mod metrics;
+mod moved_decisions;
 mod open_trace;
+mod outgoing_progress;
 mod policies;
 mod probability;
 mod recent;
@@ -58,6 +60,7 @@ use std::{
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError, InputSignals},
+    ingest::Intake,
     stateful::{InputBacklog, OutputPath, SpanTransfer},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
@@ -115,7 +118,7 @@ pub struct Arguments {
     /// Whether to drop undecided traces on shutdown.
     #[attr(
         default = false,
-        unused = "they are handed off, decided early or recovered after the restart"
+        unused = "they are handed off or recovered after the restart"
     )]
     drop_pending_traces_on_shutdown: bool,
     /// Traces larger than this many bytes are not sampled, regardless of the policies. 0 means no
@@ -123,7 +126,8 @@ pub struct Arguments {
     #[attr(default = 0)]
     maximum_trace_size_bytes: u64,
     /// Number of decisions to cache for late spans, with the keys `sampled_cache_size` and
-    /// `non_sampled_cache_size`. Unset or 0 means `num_traces`. Cached decisions survive a restart.
+    /// `non_sampled_cache_size`. Unset or 0 means `num_traces`. Cached decisions survive a restart,
+    /// and move to a trace's new owner in a cluster.
     #[attr(default)]
     decision_cache: BTreeMap<String, u64>,
     /// A sampling policy.
@@ -317,6 +321,8 @@ impl Component {
         let drop_reason = |name: &str| format!("drop_policy: {name}");
         let common = SharedState {
             output: OutputPath::new(&ctx, output),
+            intake: Intake::behind_backlog(&ctx),
+            revisions: ctx.revisions(),
             rules: arguments.rules(conditions),
             drop_reasons: policies.names().map(drop_reason).collect(),
             meters: SamplingMetrics::new(&ctx, policies.names()),

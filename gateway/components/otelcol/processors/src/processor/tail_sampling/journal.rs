@@ -4,10 +4,14 @@
 //! Each page of decisions is written before they are carried out, and the next page only
 //! afterwards. All pages except the last have therefore been carried out for the records read when
 //! they were written. A run may end in the middle of its last page, so the next run starts with an
-//! empty page that covers no records.
+//! empty page that covers only the records that are certain.
 //!
-//! The queue also holds one record with the rates of adaptive policies. Its payload is empty, so
-//! versions without those policies read it as an adopted page with no decisions.
+//! The queue holds three other kinds of records. Their payload is empty, so versions that do not know
+//! them read each as an adopted page with no decisions:
+//!
+//! - The rates of adaptive policies.
+//! - Spans that have left this node although no page implies that, as after a handoff.
+//! - The [progress](super::outgoing_progress) of outgoing records.
 
 use std::{
     collections::VecDeque,
@@ -25,10 +29,10 @@ use prost::Message;
 use super::{
     adaptive::RatesSnapshot,
     arrival::unix_second,
+    outgoing_progress::{OutgoingProgress, StoredProgress},
     probability::ThresholdUpdate,
     traces::{DecisionReason, Decisions, RecoveredDecisions, TraceDecision},
 };
-use crate::processor::threshold::RejectionThreshold;
 
 /// Maximum number of pages kept only for the decision cache. Each costs memory in the WAL index.
 const PAGES_MAX: usize = 4096;
@@ -36,11 +40,8 @@ const PAGES_MAX: usize = 4096;
 /// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 
-/// Stands for [`ThresholdUpdate::Remove`]. It is not a valid threshold.
-const REMOVED_THRESHOLD: u64 = u64::MAX;
-
-/// Marks the threshold of a [`ThresholdUpdate::RaiseWithRandomness`].
-const RANDOMNESS_FLAG: u64 = 1 << 63;
+/// The most entries in one record of sent spans.
+const SENT_ENTRIES_MAX: usize = 1 << 15;
 
 /// The attributes of a record. The field numbers are above those of telemetry records, because the
 /// `corten wal` commands decode all records alike.
@@ -51,6 +52,25 @@ struct JournalAttributes {
     thresholds: Vec<u64>,
     #[prost(message, optional, tag = "101")]
     rates: Option<RatesSnapshot>,
+    /// The journal's mark, in the records with one of the following fields.
+    #[prost(fixed64, optional, tag = "110")]
+    mark: Option<u64>,
+    /// The sequence number of a span record and a trace ID, repeatedly.
+    #[prost(bytes = "bytes", tag = "111")]
+    sent: Bytes,
+    #[prost(message, optional, tag = "112")]
+    outgoing: Option<StoredProgress>,
+}
+
+impl JournalAttributes {
+    fn into_record(self) -> wal::Record {
+        wal::Record {
+            payload: Bytes::new(),
+            attributes: self.encode_to_vec().into(),
+            items: 0,
+            accepted_at: SystemTime::now(),
+        }
+    }
 }
 
 /// The journal of decisions cannot be read or written.
@@ -70,13 +90,17 @@ pub(super) struct DecisionJournal {
     mark: u64,
     /// Where to persist the mark. `None` once the first record is written.
     unmarked: Option<wal::PersistentCounter>,
-    /// Whether the last page is from an earlier run.
-    is_resumed: bool,
+    /// While the last page is from an earlier run, the position that the empty page covers.
+    resumed: Option<wal::Position>,
     /// Provides the positions of written pages.
     reader: JournalReader,
     pages: VecDeque<JournalPage>,
     /// The records with rates. A crash or an adopted WAL can leave several.
     rate_records: Vec<wal::Position>,
+    /// The records with the progress of outgoing records. A crash can leave several.
+    outgoing_records: Vec<wal::Position>,
+    /// The records of sent spans, each with the last span record that it refers to.
+    sent_records: Vec<(wal::Position, wal::Position)>,
     /// The number of decisions in all pages.
     decisions: usize,
     /// The number of decisions to retain for late spans.
@@ -109,11 +133,13 @@ impl DecisionJournal {
                 None => mark.get(),
             },
             unmarked,
-            is_resumed: journal.queue().pending_records() > 0,
+            resumed: None,
             reader: journal.reader()?,
             journal,
             pages: VecDeque::new(),
             rate_records: Vec::new(),
+            outgoing_records: Vec::new(),
+            sent_records: Vec::new(),
             decisions: 0,
             keep,
         };
@@ -132,12 +158,21 @@ impl DecisionJournal {
                 self.rate_records.push(entry.position);
                 continue;
             }
+            if attributes.mark.is_some() {
+                self.read_progress(entry.position, attributes, &mut recovered);
+                continue;
+            }
 
             let (mark, read, decisions) = decode_page(entry.record.payload, &attributes.thresholds);
             let is_own = mark == self.mark;
             if is_own {
                 recovered.done = std::mem::replace(&mut last, read);
                 recovered.undone = decisions.iter().map(|(id, _)| *id).collect();
+                // The next page replaces `undone`, so only a page without sampled traces leaves
+                // `done` valid.
+                let has_sampled = decisions.iter().any(|(_, decision)| decision.is_sampled);
+                let certain = Some(recovered.done).filter(|_| !has_sampled);
+                self.resumed = Some(certain.unwrap_or_default());
             }
             // The span records of an adopted WAL precede its pages.
             let read = if is_own { read } else { entry.position };
@@ -154,6 +189,26 @@ impl DecisionJournal {
             recovered.decisions.extend(decisions);
         }
         Ok(recovered)
+    }
+
+    fn read_progress(
+        &mut self,
+        position: wal::Position,
+        attributes: JournalAttributes,
+        recovered: &mut RecoveredDecisions,
+    ) {
+        if attributes.mark != Some(self.mark) {
+            self.reader.remove(position);
+        } else if let Some(stored) = &attributes.outgoing {
+            recovered.outgoing = OutgoingProgress::restore(stored);
+            self.outgoing_records.push(position);
+        } else {
+            let sent = decode_sent(attributes.sent);
+            let last = last_record(&sent);
+            self.sent_records.push((position, last));
+            recovered.sent_until = recovered.sent_until.max(last);
+            recovered.sent.extend(sent);
+        }
     }
 
     fn add(&mut self, position: wal::Position, read: wal::Position, decisions: usize) {
@@ -174,7 +229,7 @@ impl DecisionJournal {
         read: wal::Position,
         decisions: &[(TraceId, TraceDecision)],
     ) -> Result<(), JournalError> {
-        let empty = self.is_resumed.then(Default::default);
+        let empty = self.resumed.map(|read| (read, &decisions[..0]));
         let pages = empty.into_iter().chain([(read, decisions)]);
         let record = |(read, decisions): (_, &[_])| wal::Record {
             payload: encode_page(self.mark, read, decisions),
@@ -184,7 +239,7 @@ impl DecisionJournal {
         };
         let records = pages.clone().map(record).collect();
         let positions = self.append(records).await?;
-        self.is_resumed = false;
+        self.resumed = None;
 
         for (position, (read, decisions)) in positions.into_iter().zip(pages) {
             self.add(position, read, decisions.len());
@@ -222,16 +277,10 @@ impl DecisionJournal {
     /// Fails if the WAL is full.
     pub(super) async fn store_rates(&mut self, rates: RatesSnapshot) -> Result<(), JournalError> {
         let attributes = JournalAttributes {
-            thresholds: Vec::new(),
             rates: Some(rates),
+            ..JournalAttributes::default()
         };
-        let record = wal::Record {
-            payload: Bytes::new(),
-            attributes: attributes.encode_to_vec().into(),
-            items: 0,
-            accepted_at: SystemTime::now(),
-        };
-        let positions = self.append(vec![record]).await?;
+        let positions = self.append(vec![attributes.into_record()]).await?;
         self.delete_rates();
         self.rate_records = positions;
         Ok(())
@@ -239,6 +288,55 @@ impl DecisionJournal {
 
     pub(super) fn delete_rates(&mut self) {
         for position in self.rate_records.drain(..) {
+            self.reader.remove(position);
+        }
+    }
+
+    /// Replaces the stored progress of outgoing records.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn store_outgoing(
+        &mut self,
+        progress: StoredProgress,
+    ) -> Result<(), JournalError> {
+        let attributes = JournalAttributes {
+            mark: Some(self.mark),
+            outgoing: Some(progress),
+            ..JournalAttributes::default()
+        };
+        let positions = self.append(vec![attributes.into_record()]).await?;
+        for position in std::mem::replace(&mut self.outgoing_records, positions) {
+            self.reader.remove(position);
+        }
+        Ok(())
+    }
+
+    /// Persists that the spans which each record has of each trace have left this node.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn record_sent(
+        &mut self,
+        sent: &[(wal::Position, TraceId)],
+    ) -> Result<(), JournalError> {
+        for part in sent.chunks(SENT_ENTRIES_MAX) {
+            let attributes = JournalAttributes {
+                mark: Some(self.mark),
+                sent: encode_sent(part),
+                ..JournalAttributes::default()
+            };
+            for position in self.append(vec![attributes.into_record()]).await? {
+                self.sent_records.push((position, last_record(part)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of sent spans that a restart would not read again.
+    pub(super) fn trim_sent(&mut self, first_pending: wal::Position) {
+        let records = &mut self.sent_records;
+        for (position, _) in records.extract_if(.., |(_, last)| *last < first_pending) {
             self.reader.remove(position);
         }
     }
@@ -276,17 +374,10 @@ fn encode_page(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecis
 fn encode_thresholds(decisions: &[(TraceId, TraceDecision)]) -> Bytes {
     let thresholds = decisions
         .iter()
-        .filter_map(|(_, decision)| match decision.threshold {
-            ThresholdUpdate::Unchanged => None,
-            ThresholdUpdate::Remove => Some(REMOVED_THRESHOLD),
-            ThresholdUpdate::RaiseTo(threshold) => Some(threshold.to_bits()),
-            ThresholdUpdate::RaiseWithRandomness(threshold) => {
-                Some(threshold.to_bits() | RANDOMNESS_FLAG)
-            }
-        });
+        .filter_map(|(_, decision)| decision.threshold.to_bits());
     let attributes = JournalAttributes {
         thresholds: thresholds.collect(),
-        rates: None,
+        ..JournalAttributes::default()
     };
     attributes.encode_to_vec().into()
 }
@@ -303,22 +394,42 @@ fn decode_page(mut page: Bytes, thresholds: &[u64]) -> (u64, wal::Position, Deci
         if decision.is_sampled
             && let Some(bits) = thresholds.next()
         {
-            decision.threshold = match RejectionThreshold::from_bits(*bits & !RANDOMNESS_FLAG) {
-                None => ThresholdUpdate::Remove,
-                Some(threshold) if *bits & RANDOMNESS_FLAG == 0 => {
-                    ThresholdUpdate::RaiseTo(threshold)
-                }
-                Some(threshold) => ThresholdUpdate::RaiseWithRandomness(threshold),
-            };
+            decision.threshold = ThresholdUpdate::from_bits(*bits);
         }
         decisions.push((id, decision));
     }
     (mark, wal::Position::from_sequence(read), decisions)
 }
 
+fn encode_sent(sent: &[(wal::Position, TraceId)]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(size_of_val(sent));
+    for (position, id) in sent {
+        bytes.put_u64(position.sequence());
+        bytes.put_slice(id);
+    }
+    bytes.freeze()
+}
+
+fn decode_sent(mut bytes: Bytes) -> Vec<(wal::Position, TraceId)> {
+    let mut sent = Vec::new();
+    let mut id = TraceId::default();
+    while let Ok(sequence) = bytes.try_get_u64()
+        && bytes.try_copy_to_slice(&mut id).is_ok()
+    {
+        sent.push((wal::Position::from_sequence(sequence), id));
+    }
+    sent
+}
+
+fn last_record(sent: &[(wal::Position, TraceId)]) -> wal::Position {
+    let positions = sent.iter().map(|(position, _)| *position);
+    positions.max().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::processor::threshold::RejectionThreshold;
 
     fn id(number: u8) -> TraceId {
         [number; 16]
@@ -433,6 +544,53 @@ mod tests {
         }
         drop(journal);
         assert_eq!(open().await.1.done, at(10));
+    }
+
+    #[tokio::test]
+    async fn page_after_restart_keeps_what_was_carried_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let (mut journal, _) = recover(&log).await;
+        journal.record(at(10), &[decision(1, true)]).await.unwrap();
+        journal.record(at(10), &[]).await.unwrap();
+        drop(journal);
+
+        let (mut journal, _) = recover(&log).await;
+        journal.record(at(20), &[decision(2, false)]).await.unwrap();
+        drop(journal);
+        assert_eq!(recover(&log).await.1.done, at(10));
+    }
+
+    #[tokio::test]
+    async fn progress_is_recovered_unless_it_is_adopted_and_completes_no_page() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let progress = |sequence| {
+            let mut progress = OutgoingProgress::default();
+            progress.register(at(sequence));
+            progress.acknowledge(at(sequence));
+            progress.take_change(at(1)).unwrap()
+        };
+
+        let (mut journal, _) = recover(&log).await;
+        journal.record(at(10), &[decision(1, true)]).await.unwrap();
+        for (sequence, trace) in [(5, 2), (7, 3)] {
+            let sent = [(at(sequence), id(trace))];
+            journal.record_sent(&sent).await.unwrap();
+            journal.store_outgoing(progress(sequence)).await.unwrap();
+        }
+        journal.trim_sent(at(7));
+        journal.mark += 1;
+        journal.outgoing_records.clear();
+        journal.record_sent(&[(at(9), id(4))]).await.unwrap();
+        journal.store_outgoing(progress(9)).await.unwrap();
+        drop(journal);
+
+        let (journal, mut recovered) = recover(&log).await;
+        assert_eq!(journal.journal.queue().pending_records(), 3);
+        assert_eq!(Vec::from_iter(recovered.sent), [(at(7), id(3))]);
+        assert!(!recovered.outgoing.register(at(7)) && recovered.outgoing.register(at(9)));
+        assert_eq!((recovered.done, recovered.undone), (at(0), [id(1)].into()));
     }
 
     #[tokio::test]

@@ -105,6 +105,11 @@ impl OpenTrace {
         self.decision.as_ref()?.late_key
     }
 
+    /// Makes the spans late ones of a sampled trace.
+    pub(super) fn mark_sampled(&mut self, decision: TraceDecision) {
+        self.decision = Some(Box::new(decision));
+    }
+
     pub(super) fn mark_too_large(&mut self) {
         self.decision = Some(Box::new(TraceDecision::new(
             false,

@@ -13,6 +13,12 @@ use crate::processor::{
 /// Significant hexadecimal digits of a threshold, as OpenTelemetry recommends.
 const PRECISION: u32 = 4;
 
+/// Stands for [`ThresholdUpdate::Remove`]. It is not a valid threshold.
+const REMOVED_THRESHOLD: u64 = u64::MAX;
+
+/// Marks the threshold of a [`ThresholdUpdate::RaiseWithRandomness`].
+const RANDOMNESS_FLAG: u64 = 1 << 63;
+
 /// The change to `ot=th` in the spans of a sampled trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ThresholdUpdate {
@@ -28,6 +34,24 @@ pub(super) enum ThresholdUpdate {
 }
 
 impl ThresholdUpdate {
+    /// The form in the journal and between nodes, or `None` for [`Self::Unchanged`].
+    pub(super) fn to_bits(self) -> Option<u64> {
+        match self {
+            Self::Unchanged => None,
+            Self::Remove => Some(REMOVED_THRESHOLD),
+            Self::RaiseTo(threshold) => Some(threshold.to_bits()),
+            Self::RaiseWithRandomness(threshold) => Some(threshold.to_bits() | RANDOMNESS_FLAG),
+        }
+    }
+
+    pub(super) fn from_bits(bits: u64) -> Self {
+        match RejectionThreshold::from_bits(bits & !RANDOMNESS_FLAG) {
+            None => Self::Remove,
+            Some(threshold) if bits & RANDOMNESS_FLAG == 0 => Self::RaiseTo(threshold),
+            Some(threshold) => Self::RaiseWithRandomness(threshold),
+        }
+    }
+
     fn apply(self, id: &TraceId, trace_state: &str) -> String {
         let mut state = TraceState::parse_leniently(trace_state);
         let threshold = match self {

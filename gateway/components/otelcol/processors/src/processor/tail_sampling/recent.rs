@@ -42,6 +42,11 @@ impl<K: Eq + Hash, V: Copy> RecentCache<K, V> {
         self.old.remove(key);
     }
 
+    /// Visits the entries, the older generation first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.old.iter().chain(&self.young)
+    }
+
     /// Looks up a key without counting it as a use.
     pub(super) fn peek(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))

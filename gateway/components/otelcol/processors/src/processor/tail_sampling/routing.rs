@@ -187,10 +187,12 @@ impl PeerHandler for SpanRouting {
         reservation: Option<Arc<MemoryReservation>>,
     ) -> PeerFuture<'_> {
         Box::pin(async move {
-            let batch = read_peer_spans(request, reservation)
+            let revision = request.revision.clone();
+            let mut batch = read_peer_spans(request, reservation)
                 .map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
             let budget = self.ctx.services().state_budget();
             budget.check_input(self.ctx.id(), &batch.context)?;
+            batch.context.revision = self.ctx.revisions().accept(revision).await?;
 
             self.record_load(&batch);
             self.intake.submit(&*self.backlog, batch).await?;

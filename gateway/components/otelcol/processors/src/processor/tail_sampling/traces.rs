@@ -17,10 +17,14 @@ use std::{
     collections::{BTreeMap, HashSet, VecDeque},
     num::NonZeroU64,
     ops::Range,
+    sync::Arc,
     time::Duration,
 };
 
-use engine::trace_tracker::{TraceId, trace_id};
+use engine::{
+    batch::Revision,
+    trace_tracker::{TraceId, trace_id},
+};
 use hashbrown::HashMap;
 use protos::Span;
 use smallvec::SmallVec;
@@ -32,6 +36,7 @@ use super::{
     conditions::{ConditionBits, PolicyConditions},
     lead_span::{LeadCandidates, is_root},
     open_trace::OpenTrace,
+    outgoing_progress::OutgoingProgress,
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
@@ -43,6 +48,9 @@ pub(super) const HEADER_BYTES: usize = 3;
 
 /// The number of traces that are decided together, which bounds the memory of their decisions.
 pub(super) const ROUND_TRACES: usize = 8192;
+
+/// The due second of a trace that waits for the next run.
+const DEFERRED: u32 = u32::MAX;
 
 /// The settings for tracking and deciding traces.
 #[derive(Clone, Debug)]
@@ -83,7 +91,7 @@ pub(super) enum SpanOutcome {
 /// What to do with a span that has been read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SpanHandling {
-    /// Its trace is not sampled, or it was forwarded before a restart.
+    /// Its trace is not sampled, or it left this node before a restart.
     Finish(SpanOutcome),
     Track,
     TrackRemainder,
@@ -105,11 +113,23 @@ pub(super) struct PendingTrace {
     pub(super) pieces: SmallVec<[(u32, u32); 1]>,
 }
 
+/// A WAL record with spans.
+#[derive(Clone, Debug)]
+pub(super) struct SpanRecord {
+    pub(super) position: wal::Position,
+    pub(super) bytes: usize,
+    /// The processors through which its spans leave.
+    pub(super) revision: Option<Arc<Revision>>,
+}
+
 /// An unacknowledged WAL record, or a part of one.
 #[derive(Debug)]
 pub(super) struct PendingRecord {
-    pub(super) position: wal::Position,
-    pub(super) bytes: usize,
+    pub(super) source: SpanRecord,
+    /// Whether the WAL record also has the spans of other owners.
+    pub(super) is_shard: bool,
+    /// Whether any span has an outcome.
+    pub(super) is_partly_finished: bool,
     /// The number of spans without an outcome.
     left: u32,
     /// The number of spans per outcome, excluding forwarded ones.
@@ -129,6 +149,13 @@ pub(super) enum DecisionReason {
     TooLarge,
     /// It was decided before a restart.
     Unknown,
+}
+
+impl DecisionReason {
+    /// Whether a decision not to sample also covers the spans that it has not evaluated.
+    fn is_final(self) -> bool {
+        matches!(self, Self::Policy(_) | Self::TooLarge)
+    }
 }
 
 /// The state of a trace.
@@ -163,6 +190,15 @@ impl TraceDecision {
 
 pub(super) type Decisions = Vec<(TraceId, TraceDecision)>;
 
+/// A decision that moves to another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CachedDecision {
+    pub(super) id: TraceId,
+    pub(super) decision: TraceDecision,
+    /// When a decision not to sample was made, as a Unix second.
+    pub(super) second: u32,
+}
+
 /// A cached decision not to sample.
 #[derive(Clone, Copy, Debug)]
 struct NegativeDecision {
@@ -184,6 +220,11 @@ pub(super) struct RecoveredDecisions {
     pub(super) evaluated: HashMap<TraceId, (wal::Position, u32)>,
     /// The highest of those positions.
     pub(super) evaluated_until: wal::Position,
+    /// The records and traces whose spans have left this node, regardless of `done`.
+    pub(super) sent: HashSet<(wal::Position, TraceId)>,
+    /// The highest of those positions.
+    pub(super) sent_until: wal::Position,
+    pub(super) outgoing: OutgoingProgress,
     pub(super) rates: RatesSnapshot,
 }
 
@@ -259,7 +300,7 @@ impl TraceTable {
     /// The position of the first unacknowledged record.
     pub(super) fn cursor(&self) -> Option<wal::Position> {
         let records = self.records.iter().flatten();
-        records.map(|record| record.position).min()
+        records.map(|record| record.source.position).min()
     }
 
     /// Tracks all spans of a record.
@@ -271,29 +312,38 @@ impl TraceTable {
         arrival: SpanArrival,
         now: Instant,
     ) -> Option<PendingRecord> {
-        self.ingest_part(position, body.len(), body, arrival, now)
+        let source = SpanRecord {
+            position,
+            bytes: body.len(),
+            revision: None,
+        };
+        self.ingest_part(source, body, arrival, now)
     }
 
-    /// Tracks some or all traces of a record of `record_bytes`. Returns the part if all of its spans
-    /// already have an outcome.
+    /// Tracks some or all traces of a record. Returns the part if all of its spans already have an
+    /// outcome.
     pub(super) fn ingest_part(
         &mut self,
-        position: wal::Position,
-        record_bytes: usize,
+        source: SpanRecord,
         body: &[u8],
         arrival: SpanArrival,
         now: Instant,
     ) -> Option<PendingRecord> {
+        let position = source.position;
         if position > self.recovered.evaluated_until {
             self.recovered.evaluated = HashMap::new();
+        }
+        if position > self.recovered.sent_until && !self.recovered.sent.is_empty() {
+            self.recovered.sent = HashSet::new();
         }
 
         let number = self.first.wrapping_add(self.records.len() as u32);
         let seconds = now.saturating_duration_since(self.began);
         let due_second = self.schedule_decision(arrival, seconds);
         let mut record = PendingRecord {
-            position,
-            bytes: record_bytes,
+            is_shard: body.len() < source.bytes,
+            is_partly_finished: false,
+            source,
             left: 0,
             lost: Vec::new(),
         };
@@ -389,6 +439,9 @@ impl TraceTable {
         arrival: SpanArrival,
         id: &TraceId,
     ) -> SpanHandling {
+        if self.recovered.sent.contains(&(position, *id)) {
+            return SpanHandling::Finish(SpanOutcome::Forwarded);
+        }
         if self.open.contains_key(id) {
             return SpanHandling::Track;
         }
@@ -406,10 +459,7 @@ impl TraceTable {
             return SpanHandling::Track;
         };
 
-        let is_final = matches!(
-            decision.reason,
-            DecisionReason::Policy(_) | DecisionReason::TooLarge
-        );
+        let is_final = decision.reason.is_final();
         let evaluated = self.recovered.evaluated.get(id);
         let was_evaluated = evaluated.is_some_and(|(read, _)| position <= *read);
         if arrival.may_precede(decision.second) && !is_final && !was_evaluated {
@@ -459,7 +509,10 @@ impl TraceTable {
             .conditions
             .evaluate_span(&mut trace.summary.met_conditions, span_conditions, span);
 
-        let mut due_at = trace.due;
+        let mut due_at = match trace.due {
+            DEFERRED => due_second,
+            second => second,
+        };
         if trace.is_undecided()
             && rules
                 .bytes_max
@@ -561,6 +614,111 @@ impl TraceTable {
             .insert(id, Box::new(OpenTrace::from_undecided(trace)));
     }
 
+    /// Reinserts a trace without a due time. It becomes due again only if it gets another span.
+    pub(super) fn defer(&mut self, id: TraceId, trace: PendingTrace) {
+        let mut trace = OpenTrace::from_undecided(trace);
+        trace.due = DEFERRED;
+        self.open.insert(id, Box::new(trace));
+    }
+
+    /// Whether any trace may have a due time.
+    pub(super) fn has_scheduled(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Removes all traces, because the worker ends. Returns the number of each selected record whose
+    /// unfinished spans all belong to them, with its traces and their span counts.
+    pub(super) fn take_by_record(
+        &mut self,
+        is_selected: impl Fn(&PendingRecord) -> bool,
+    ) -> Vec<(u32, Vec<(TraceId, u32)>)> {
+        let mut records: BTreeMap<u32, Vec<(TraceId, u32)>> = BTreeMap::new();
+        for (id, trace) in std::mem::take(&mut self.open) {
+            for (number, spans) in trace.into_pending().pieces {
+                if self.record(number).is_some_and(&is_selected) {
+                    records.entry(number).or_default().push((id, spans));
+                }
+            }
+        }
+
+        let is_complete = |(number, traces): &(u32, Vec<(TraceId, u32)>)| {
+            let spans: u32 = traces.iter().map(|(_, spans)| spans).sum();
+            self.record(*number).is_some_and(|it| it.left == spans)
+        };
+        records.into_iter().filter(is_complete).collect()
+    }
+
+    pub(super) fn is_open(&self, id: &TraceId) -> bool {
+        self.open.contains_key(id)
+    }
+
+    /// Visits the cached decisions.
+    pub(super) fn decisions(&self) -> impl Iterator<Item = CachedDecision> {
+        let sampled = self.sampled.iter().map(|(id, decision)| CachedDecision {
+            id: *id,
+            decision: *decision,
+            second: 0,
+        });
+        let thinned = self.thinned.iter().map(|(id, (cached, _))| (id, cached));
+        let negative = self.not_sampled.iter().chain(thinned);
+        sampled.chain(negative.map(|(id, cached)| CachedDecision {
+            id: *id,
+            decision: TraceDecision::new(false, cached.reason),
+            second: cached.second,
+        }))
+    }
+
+    /// Applies the decisions of a previous owner, from the record at `position`. Returns those that
+    /// are new, and removes and returns the open traces that they exclude.
+    pub(super) fn import(
+        &mut self,
+        position: wal::Position,
+        imported: Vec<CachedDecision>,
+    ) -> (Decisions, Vec<(TraceId, Box<PendingTrace>)>) {
+        let (mut decisions, mut excluded) = (Decisions::new(), Vec::new());
+        for CachedDecision {
+            id,
+            mut decision,
+            second,
+        } in imported
+        {
+            let is_negative =
+                self.not_sampled.peek(&id).is_some() || self.thinned.peek(&id).is_some();
+            if self.sampled.peek(&id).is_some() || (is_negative && !decision.is_sampled) {
+                continue;
+            }
+
+            // A journal page has a threshold for all its sampled traces, or for none.
+            decision.threshold = match decision.threshold {
+                _ if !(decision.is_sampled && self.rules.records_probability) => {
+                    ThresholdUpdate::Unchanged
+                }
+                ThresholdUpdate::Unchanged => ThresholdUpdate::Remove,
+                threshold => threshold,
+            };
+            self.remember_round(&[(id, decision)], position, second);
+            decisions.push((id, decision));
+
+            let Some(trace) = self.open.get_mut(&id).filter(|trace| trace.is_undecided()) else {
+                continue;
+            };
+            if decision.is_sampled {
+                trace.mark_sampled(decision);
+                trace.due = 0;
+                self.due.entry(0).or_default().push(id);
+            } else if decision.reason.is_final() {
+                excluded.extend(
+                    self.open
+                        .remove(&id)
+                        .map(|trace| (id, trace.into_pending())),
+                );
+            } else {
+                trace.summary.is_remainder = true;
+            }
+        }
+        (decisions, excluded)
+    }
+
     /// Caches a decision for late spans. It was made in this Unix second.
     pub(super) fn remember(&mut self, id: TraceId, decision: TraceDecision, second: u32) {
         let reason = decision.reason;
@@ -657,6 +815,7 @@ impl TraceTable {
 impl PendingRecord {
     fn end(&mut self, spans: u32, end: SpanOutcome) {
         self.left -= spans;
+        self.is_partly_finished = true;
         if end == SpanOutcome::Forwarded {
             return;
         }

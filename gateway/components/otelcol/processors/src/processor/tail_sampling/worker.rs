@@ -5,11 +5,14 @@
 //! keeps reading. Only one job runs at a time, because the journal relies on the order of rounds.
 
 mod budget;
+mod handoff;
+mod input;
 mod outgoing;
 mod sender;
+mod stop;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     future::ready,
     sync::{
         Arc,
@@ -20,13 +23,13 @@ use std::{
 
 use engine::{
     batch::QueueKey,
-    graph::{ComponentContext, ComponentError},
-    stateful::{ExportRequest, InputBacklog, Journal, OutputPath, SpanTransfer},
+    cluster::OwnershipSnapshot,
+    graph::{ComponentContext, ComponentError, QueueRevisions},
+    ingest::Intake,
+    stateful::{InputBacklog, Journal, OutputPath, SpanTransfer},
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
-use hashbrown::HashSet;
 use parking_lot::Mutex;
-use ring::RingKey;
 use support::rounds::ActiveRounds;
 use tokio::{
     sync::{Semaphore, watch},
@@ -38,22 +41,21 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::budget::TenantBudgets;
 use self::{
     budget::TenantBudget,
+    input::UnloadableRecords,
     outgoing::OutgoingSpans,
-    sender::{
-        ForwardFailure, NO_DESTINATION, SpanDestination, SpanSelection, SpanSender, WorkerStopped,
-        outcomes_by_record,
-    },
+    sender::{SendFailures, SpanDestination, SpanSelection, SpanSender},
 };
 use super::{
-    arrival::{SpanArrival, unix_second},
+    arrival::unix_second,
     decision::decide_traces,
-    journal::DecisionJournal,
+    journal::{DecisionJournal, JournalError},
     metrics::SamplingMetrics,
+    outgoing_progress::OutgoingProgress,
     policies::SamplingPolicies,
-    routing::{ROUTING_DELAY, SpanRouting, is_outgoing},
+    routing::{ROUTING_DELAY, SpanRouting},
     traces::{
         DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, ROUND_TRACES,
-        SpanOutcome, TraceStatus, TraceTable,
+        SpanOutcome, SpanRecord, TraceStatus, TraceTable,
     },
 };
 use crate::ticker::WorkTicker;
@@ -68,13 +70,13 @@ const EARLY_PART: usize = 10;
 /// The most records that a worker skips while it cannot index, to reach the outgoing ones after them.
 const SKIPPED_RECORDS_MAX: usize = 1 << 17;
 
-/// The size at which a read of skipped records is full.
-const SKIPPED_READ_BYTES: usize = 256 << 10;
-
 /// State shared by the workers of all tenants.
 pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
     pub(super) backlog: Arc<InputBacklog>,
+    /// Commits spans to `backlog` again.
+    pub(super) intake: Intake,
+    pub(super) revisions: Arc<QueueRevisions>,
     /// Where to send the spans of sampled traces.
     pub(super) output: OutputPath,
     /// `None` unless the component is clustered.
@@ -108,14 +110,24 @@ pub(super) struct SamplingWorker {
     key: QueueKey,
     queue: wal::Queue,
     traces: TraceTable,
-    /// Only a running job competes for the lock.
+    /// Only the worker's own tasks compete for the lock.
     journal: Arc<tokio::sync::Mutex<DecisionJournal>>,
     /// `None` without adaptive policies.
     budget: Option<TenantBudget>,
     /// `None` unless the component is clustered.
     outgoing: Option<OutgoingSpans>,
     /// Records that were read while indexing was paused, in WAL order and with their stored sizes.
-    skipped: VecDeque<(wal::Position, usize)>,
+    skipped: VecDeque<SpanRecord>,
+    unloadable: Option<UnloadableRecords>,
+    /// The number of records that were read and are not acknowledged.
+    unacked: u64,
+    progress: OutgoingProgress,
+    /// Stores `progress`. Has at most one task.
+    progress_write: JoinSet<()>,
+    /// The decisions of previous owners that no journal page has yet, with their records.
+    imports: VecDeque<(wal::Position, Decisions)>,
+    /// The ring whose owners have been sent the cached decisions.
+    exported_ring: Option<Arc<OwnershipSnapshot>>,
     /// All records up to this one are indexed or in `outgoing`.
     read: wal::Position,
     /// Has at most one task.
@@ -142,7 +154,9 @@ struct FinishedJob {
     traces: Vec<(TraceId, Box<PendingTrace>)>,
     /// For a handoff, the destination index of each trace.
     owners: Option<Vec<u64>>,
-    result: Result<Vec<ForwardFailure>, WorkerStopped>,
+    /// The record of the imported decisions that the job has persisted.
+    import: Option<wal::Position>,
+    failures: SendFailures,
 }
 
 impl SamplingWorker {
@@ -170,14 +184,20 @@ impl SamplingWorker {
         }
 
         Ok(Self {
+            progress: std::mem::take(&mut recovered.outgoing),
             traces: TraceTable::new(rules, recovered, Instant::now()),
-            outgoing: OutgoingSpans::new(&common, &key, &queue),
+            outgoing: OutgoingSpans::new(&common, &key),
             common,
             key,
             queue,
             journal: Arc::new(tokio::sync::Mutex::new(journal)),
             budget,
             skipped: VecDeque::new(),
+            unloadable: None,
+            unacked: 0,
+            progress_write: JoinSet::new(),
+            imports: VecDeque::new(),
+            exported_ring: None,
             read: wal::Position::default(),
             job: JoinSet::new(),
             job_traces: 0,
@@ -211,6 +231,9 @@ impl SamplingWorker {
             if let Some(outgoing) = &mut self.outgoing {
                 outgoing.advance();
             }
+            self.acknowledge_outgoing();
+            self.store_progress();
+
             // Read once, because other workers change it. Only a tick notices when it ends.
             let can_index = self.can_index();
             let can_read = self.can_read(can_index);
@@ -218,7 +241,8 @@ impl SamplingWorker {
             let has_work = !can_index || self.has_work();
             let is_idle = self.job.is_empty();
             let can_decide = is_idle && self.traces.len() > 0;
-            let can_flush = can_decide && !self.is_replicated();
+            let can_drain = is_idle && has_work && !self.is_replicated();
+            let has_unloadable = self.unloadable.is_some();
             let is_round_due = self.is_round_due;
             self.ticking_since = has_work.then(|| self.ticking_since.unwrap_or_else(Instant::now));
 
@@ -226,6 +250,7 @@ impl SamplingWorker {
                 biased;
                 () = stop.cancelled() => break,
                 Some(finished) = self.job.join_next() => self.finish_job(finished?).await,
+                Some(written) = self.progress_write.join_next() => written?,
                 () = ticks.tick(has_work) => self.tick(),
                 Some(request) = exports.recv(), if is_idle => {
                     self.read_queued(&mut reader).await?;
@@ -236,13 +261,12 @@ impl SamplingWorker {
                 Ok(()) = overflow.changed(), if can_decide => self.handle_overflow(),
                 result = OutgoingSpans::wait(self.outgoing.as_mut()) => result?,
                 entry = reader.next(), if can_read => {
-                    self.process_entry(&entry.map_err(|error| error.to_string())?, can_index)?;
+                    let entry = entry.map_err(|error| error.to_string())?;
+                    self.process_entry(entry, can_index).await?;
                 }
+                () = ready(()), if has_unloadable => self.write_dead_letters().await?,
                 () = ready(()), if can_index && has_unindexed => self.index_next().await?,
-                () = services.shutdown().flush_due(), if can_flush => {
-                    self.traces.expedite(self.traces.len());
-                    self.start_round();
-                }
+                () = services.shutdown().flush_due(), if can_drain => self.drain(),
             }
         }
         self.shut_down().await
@@ -252,6 +276,7 @@ impl SamplingWorker {
     fn has_work(&self) -> bool {
         self.traces.len() > 0
             || self.carried_out
+            || !self.imports.is_empty()
             || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
             || self.outgoing_cursor().is_some()
     }
@@ -259,8 +284,10 @@ impl SamplingWorker {
     /// Whether spans may be added to `traces`.
     fn can_index(&self) -> bool {
         let open = self.common.open.load(Ordering::Relaxed);
-        let is_full = if self.common.blocks {
-            open >= self.common.open_max
+        let is_full = if open < self.common.open_max {
+            false
+        } else if self.common.blocks || self.keeps_undecided() {
+            true
         } else {
             // No trace can be decided early until the job has ended.
             !self.job.is_empty() && open.saturating_sub(self.job_traces) > self.common.open_max
@@ -312,118 +339,6 @@ impl SamplingWorker {
             .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
     }
 
-    /// Sends, indexes or skips the spans of a record.
-    fn process_entry(&mut self, entry: &wal::Entry, can_index: bool) -> Result<(), ComponentError> {
-        if self.sends_to_peers()
-            && is_outgoing(&entry.record)
-            && let Some(outgoing) = &mut self.outgoing
-        {
-            let (context, body) = self.common.backlog.read(&self.key, &entry.record)?;
-            outgoing.add(entry, context.metadata, body);
-            if self.skipped.is_empty() {
-                self.read = entry.position;
-            }
-        } else if can_index && self.skipped.is_empty() {
-            self.index_record(entry.position, &entry.record)?;
-        } else {
-            self.skipped
-                .push_back((entry.position, entry.record.payload.len()));
-        }
-        Ok(())
-    }
-
-    fn index_record(
-        &mut self,
-        position: wal::Position,
-        record: &wal::Record,
-    ) -> Result<(), ComponentError> {
-        let (context, body) = self.common.backlog.read(&self.key, record)?;
-        let arrival = SpanArrival::new(record.accepted_at, &context.metadata);
-        self.read = position;
-        self.index_spans(position, body.len(), &body, arrival);
-        Ok(())
-    }
-
-    fn index_spans(
-        &mut self,
-        position: wal::Position,
-        record_bytes: usize,
-        body: &[u8],
-        arrival: SpanArrival,
-    ) {
-        self.traces.extra_wait = if self.is_routed() {
-            ROUTING_DELAY
-        } else {
-            Duration::ZERO
-        };
-        let completed =
-            self.traces
-                .ingest_part(position, record_bytes, body, arrival, Instant::now());
-        self.acknowledge(completed);
-        self.update_count();
-    }
-
-    /// Indexes a shard that stays on this node, or else some skipped records.
-    async fn index_next(&mut self) -> Result<(), ComponentError> {
-        if let Some(shard) = self.outgoing.as_mut().and_then(OutgoingSpans::take_local) {
-            self.index_spans(
-                shard.position,
-                shard.record_bytes,
-                &shard.body,
-                shard.arrival,
-            );
-            return Ok(());
-        }
-
-        let mut positions = Vec::new();
-        let mut bytes = 0;
-        while bytes < SKIPPED_READ_BYTES
-            && let Some((position, length)) = self.skipped.get(positions.len())
-        {
-            positions.push(*position);
-            bytes += length;
-        }
-        let count = positions.len();
-        let queue = self.queue.clone();
-        let records = engine::task::run_blocking(move || queue.read_again(&positions)).await?;
-        let records = records.map_err(|error| error.to_string())?;
-        let records: BTreeMap<_, _> = records.into_iter().collect();
-
-        for _ in 0..count {
-            let Some((position, _)) = self.skipped.pop_front() else {
-                break;
-            };
-            if let Some(record) = records.get(&position) {
-                self.index_record(position, record)?;
-            } else {
-                let reason = self.common.reason(SpanOutcome::Damaged);
-                self.queue.ack(position, wal::Outcome::Dropped { reason });
-            }
-            if !self.can_index() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Processes the records that are in the queue now, as far as `num_traces` and the outbox allow.
-    async fn read_queued(&mut self, reader: &mut wal::Reader) -> Result<(), ComponentError> {
-        let mut remaining = self.queue.pending_records();
-        while remaining > 0 && self.common.open.load(Ordering::Relaxed) < self.common.open_max {
-            if self.has_unindexed() {
-                self.index_next().await?;
-            } else if self.can_read(true)
-                && let Some(entry) = reader.try_next().map_err(|error| error.to_string())?
-            {
-                self.process_entry(&entry, true)?;
-                remaining -= 1;
-            } else {
-                break;
-            }
-        }
-        Ok(())
-    }
-
     /// After a stall of this node, its peers get one more tick to deliver the spans that waited.
     fn tick(&mut self) {
         let since = self.ticking_since.take();
@@ -452,7 +367,7 @@ impl SamplingWorker {
         let common = &self.common;
         let weights = common.weights.load(Ordering::Relaxed).max(1);
         let share = common.open_max.saturating_mul(self.weight) / weights;
-        if !common.is_overflowing() || self.traces.len() <= share {
+        if !common.is_overflowing() || self.traces.len() <= share || self.keeps_undecided() {
             return;
         }
         let excess = self.traces.len() - (share - share / EARLY_PART);
@@ -464,17 +379,30 @@ impl SamplingWorker {
 
     /// Decides the due traces, and starts a job that persists the decisions and carries them out.
     fn start_round(&mut self) {
+        let (import, mut page) = self.take_import();
         let mut due = self.traces.due(Instant::now());
-        self.is_round_due = due.len() >= ROUND_TRACES;
-        if due.is_empty() && !self.carried_out {
+        self.is_round_due = due.len() >= ROUND_TRACES || !self.imports.is_empty();
+        if due.is_empty() && !self.carried_out && import.is_none() {
             return;
         }
 
         let second = unix_second(support::clock::now());
-        let decisions = self.evaluate(&mut due);
+        let mut decisions = self.evaluate(&mut due);
+        if self.keeps_undecided() {
+            decisions.retain(|(_, decision)| decision.is_sampled);
+            let outcome = Some(SpanOutcome::Forwarded);
+            for (id, trace) in due.extract_if(.., |(_, trace)| trace.end != outcome) {
+                self.traces.defer(id, *trace);
+            }
+        }
+        for (_, decision) in &decisions {
+            self.common.meters.record_decision(decision);
+        }
+
         // They apply to the late spans that are indexed during the job.
         let (covered, read) = (self.covered_position(), self.read);
         self.traces.remember_round(&decisions, covered, second);
+        page.extend(decisions);
         let mut selection = SpanSelection::new(&self.traces, false);
         for (id, trace) in &due {
             if trace.end == Some(SpanOutcome::Forwarded) {
@@ -487,23 +415,17 @@ impl SamplingWorker {
         let (sender, journal) = (self.sender(), self.journal.clone());
         self.job.spawn(async move {
             let mut journal = journal.lock().await;
-            match journal.record(covered, &decisions).await {
+            match journal.record(covered, &page).await {
                 Ok(()) => journal.keep_last_page_until(read),
-                // The only risk is a second decision on part of a trace after a crash.
-                Err(error) => {
-                    let ctx = &sender.common.ctx;
-                    let outage_log = ctx.services().outage_log();
-                    if outage_log.admits("journal", sender.queue.name()) {
-                        tracing::warn!(component = %ctx.id(), "failed to persist sampling decisions: {error}");
-                    }
-                }
+                Err(error) => sender.common.log_journal_error(&sender.queue, &error),
             }
-            drop((journal, decisions));
+            drop((journal, page));
 
             FinishedJob {
-                result: sender.send(selection, &SpanDestination::On).await,
+                failures: sender.send(selection, &SpanDestination::On).await,
                 traces: due,
                 owners: None,
+                import,
             }
         });
     }
@@ -536,113 +458,137 @@ impl SamplingWorker {
 
         let meters = &self.common.meters;
         meters.record_policy_results(&policies.take_result_counts());
-        for (_, decision) in &decisions {
-            meters.record_decision(decision);
-        }
         if let Some(adaptive) = &mut adaptive {
             meters.overflow.inc_by(adaptive.take_overflow_traces());
         }
         decisions
     }
 
-    /// Starts a job that hands undecided traces off to their current owners. Traces that fail to
-    /// transfer stay here, and are decided here if they become due first.
-    fn start_handoff(&mut self, request: ExportRequest) {
-        if !self.is_routed() {
-            return;
-        }
-
-        let export = request.export.clone();
-        let owner = |id: &TraceId| export.new_owner(RingKey::from_identity(id));
-        let leaving = self.traces.leaving(|id| owner(id).is_some());
-        if leaving.is_empty() {
-            return;
-        }
-        let members: HashSet<_> = leaving.iter().filter_map(|(id, _)| owner(id)).collect();
-        let members: Vec<_> = members.into_iter().map(str::to_owned).collect();
-
-        let mut selection = SpanSelection::new(&self.traces, self.budget.is_some());
-        let mut owners = Vec::with_capacity(leaving.len());
-        for (id, trace) in &leaving {
-            let owner = owner(id);
-            let index = members.iter().position(|member| Some(&**member) == owner);
-            let to = index.map_or(NO_DESTINATION, |index| index as u64);
-            selection.add(&self.traces, *id, trace, to);
-            owners.push(to);
-        }
-        self.job_traces = leaving.len();
-        self.is_handing_off = true;
-
-        let sender = self.sender();
-        let destination = SpanDestination::Members(export, members);
-        self.job.spawn(async move {
-            let result = sender.send(selection, &destination).await;
-            drop(request);
-            FinishedJob {
-                traces: leaving,
-                owners: Some(owners),
-                result,
-            }
-        });
-    }
-
-    /// Records the outcomes of a job's spans. Those of a cancelled job stay in the WAL.
-    async fn finish_job(&mut self, job: FinishedJob) {
+    /// Records the outcomes of a job's spans. Those that it has not sent stay in the WAL.
+    async fn finish_job(&mut self, mut job: FinishedJob) {
         self.job_traces = 0;
         self.is_handing_off = false;
-        let Ok(failures) = job.result else {
-            // No further page may mark an incomplete round as carried out.
-            self.carried_out &= job.owners.is_some();
-            return;
-        };
+        let is_handoff = job.owners.is_some();
+        let is_interrupted = !is_handoff && job.failures.has_unsent();
+        // No further page may mark an incomplete round as carried out.
+        self.carried_out &= !is_interrupted;
 
-        let staying = failures.iter().filter(|failure| failure.end.is_none());
-        let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
-        let failed = outcomes_by_record(&failures);
+        let mut sent = Vec::new();
         let mut owners = job.owners.into_iter().flatten();
         for (id, trace) in job.traces {
-            if owners.next().is_some_and(|to| staying.contains(&to)) {
+            let to = owners.next().unwrap_or_default();
+            let is_unsent = |(number, _): &(u32, u32)| {
+                let record = self.traces.record(*number);
+                record.is_some_and(|record| job.failures.is_unsent(to, record.source.position))
+            };
+            if is_handoff && trace.pieces.iter().any(is_unsent) {
                 self.traces.put_back(id, *trace);
-            } else {
-                // A trace that was handed off is undecided.
-                let end = trace.end.unwrap_or(SpanOutcome::Forwarded);
-                self.finish_trace(&trace, end, &failed);
+                continue;
             }
+
+            // A trace that was handed off is undecided.
+            let end = trace.end.unwrap_or(SpanOutcome::Forwarded);
+            for &(number, spans) in &trace.pieces {
+                let Some(position) = self.traces.record(number).map(|it| it.source.position) else {
+                    continue;
+                };
+                if end != SpanOutcome::Forwarded {
+                    self.finish_spans(number, spans, end);
+                } else if !job.failures.is_unsent(to, position) {
+                    sent.extend((is_handoff || is_interrupted).then_some((position, id)));
+                    self.finish_sent(number, position, spans, &mut job.failures);
+                }
+            }
+        }
+        if let Some(position) = job.import {
+            self.acknowledge(position, &[]);
         }
 
         let cursors = self.traces.cursor().into_iter();
         let cursor = cursors.chain(self.outgoing_cursor()).min();
-        self.journal.lock().await.trim(cursor);
+        let mut journal = self.journal.lock().await;
+        if let Err(error) = journal.record_sent(&sent).await {
+            self.common.log_journal_error(&self.queue, &error);
+        }
+        journal.trim(cursor);
+        journal.trim_sent(self.queue.first_pending());
+        drop(journal);
         self.update_count();
     }
 
-    /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
-    /// it.
-    fn finish_trace(
+    /// Records spans of a record as forwarded, except for those that `failures` has lost.
+    fn finish_sent(
         &mut self,
-        trace: &PendingTrace,
-        end: SpanOutcome,
-        failed: &BTreeMap<wal::Position, SpanOutcome>,
+        number: u32,
+        position: wal::Position,
+        mut spans: u32,
+        failures: &mut SendFailures,
     ) {
-        for (number, spans) in &trace.pieces {
-            let record = self.traces.record(*number);
-            let failure = record
-                .filter(|_| end == SpanOutcome::Forwarded)
-                .and_then(|record| failed.get(&record.position).copied());
-            let completed = self.traces.end(*number, *spans, failure.unwrap_or(end));
-            self.acknowledge(completed);
+        while spans > 0 {
+            let lost = failures.take_lost(position, spans);
+            let (end, count) = lost.unwrap_or((SpanOutcome::Forwarded, spans));
+            self.finish_spans(number, count, end);
+            spans -= count;
         }
     }
 
+    /// Records the outcome of some spans of the record with this number.
+    fn finish_spans(&mut self, number: u32, spans: u32, end: SpanOutcome) {
+        let completed = self.traces.end(number, spans, end);
+        self.complete(completed);
+    }
+
     /// Acknowledges a completed record, or the part of an outgoing one that was decided here.
-    fn acknowledge(&mut self, record: Option<PendingRecord>) {
+    fn complete(&mut self, record: Option<PendingRecord>) {
         let Some(record) = record else {
             return;
         };
         let outgoing = self.outgoing.as_mut();
         if !outgoing.is_some_and(|outgoing| outgoing.complete(&record)) {
-            self.common
-                .acknowledge(&self.queue, record.position, &record.lost);
+            self.acknowledge(record.source.position, &record.lost);
+        }
+    }
+
+    fn acknowledge_outgoing(&mut self) {
+        let completed = self.outgoing.as_mut().map(OutgoingSpans::take_completed);
+        for record in completed.unwrap_or_default() {
+            self.acknowledge(record.position, &record.lost);
+        }
+    }
+
+    /// Acknowledges a record. Its spans are delivered, except for those in `lost`.
+    fn acknowledge(&mut self, position: wal::Position, lost: &[(SpanOutcome, u64)]) {
+        let dropped = lost
+            .iter()
+            .map(|(end, spans)| (self.common.reason(*end), *spans));
+        let dropped: Vec<(&str, u64)> = dropped.collect();
+        let outcome = match &dropped[..] {
+            [] => wal::Outcome::Delivered,
+            dropped => wal::Outcome::Mixed { dropped },
+        };
+        self.queue.ack(position, outcome);
+        self.count_acknowledged(position);
+    }
+
+    fn count_acknowledged(&mut self, position: wal::Position) {
+        self.unacked = self.unacked.saturating_sub(1);
+        self.progress.acknowledge(position);
+    }
+
+    /// Starts to store the progress of outgoing records if it has changed. A job cannot do that,
+    /// because its output may be blocked.
+    fn store_progress(&mut self) {
+        if self.progress.has_changed()
+            && self.progress_write.is_empty()
+            && let Some(progress) = self.progress.take_change(self.queue.first_pending())
+        {
+            let (common, queue) = (self.common.clone(), self.queue.clone());
+            let journal = self.journal.clone();
+            self.progress_write.spawn(async move {
+                if let Err(error) = journal.lock().await.store_outgoing(progress).await {
+                    common.log_journal_error(&queue, &error);
+                }
+            });
         }
     }
 
@@ -675,28 +621,6 @@ impl SamplingWorker {
         }
         self.counted = traces;
         self.common.meters.open.set(total as i64);
-    }
-
-    /// Completes the job, the outbox and the journal, so that a restart sends nothing twice.
-    async fn shut_down(&mut self) -> Result<(), ComponentError> {
-        if let Some(finished) = self.job.join_next().await {
-            self.finish_job(finished?).await;
-        }
-        if let Some(outgoing) = &mut self.outgoing {
-            outgoing.flush().await?;
-        }
-
-        let covered = self.covered_position();
-        let mut journal = self.journal.lock().await;
-        if self.carried_out {
-            let _ = journal.record(covered, &[]).await;
-        }
-        if let Some(budget) = &mut self.budget {
-            budget.store_rates(&mut journal).await;
-        }
-        drop(journal);
-        self.set_count(0);
-        Ok(())
     }
 }
 
@@ -746,20 +670,13 @@ impl SharedState {
         }
     }
 
-    /// Acknowledges a record. Its spans are delivered, except for those in `lost`.
-    fn acknowledge(
-        &self,
-        queue: &wal::Queue,
-        position: wal::Position,
-        lost: &[(SpanOutcome, u64)],
-    ) {
-        let dropped = lost.iter().map(|(end, spans)| (self.reason(*end), *spans));
-        let dropped: Vec<(&str, u64)> = dropped.collect();
-        let outcome = match &dropped[..] {
-            [] => wal::Outcome::Delivered,
-            dropped => wal::Outcome::Mixed { dropped },
-        };
-        queue.ack(position, outcome);
+    /// The worker continues, because the only risk is that a restart repeats or decides some spans
+    /// again.
+    fn log_journal_error(&self, queue: &wal::Queue, error: &JournalError) {
+        let outage_log = self.ctx.services().outage_log();
+        if outage_log.admits("journal", queue.name()) {
+            tracing::warn!(component = %self.ctx.id(), "failed to persist sampling decisions: {error}");
+        }
     }
 
     /// The ledger reason for spans that were not forwarded.

@@ -89,7 +89,7 @@ impl Fixture {
             SpanArrival::default(),
             self.now,
         )?;
-        assert_eq!(settled.position, at(self.last));
+        assert_eq!(settled.source.position, at(self.last));
         Some(settled.lost)
     }
 
@@ -129,7 +129,7 @@ impl Fixture {
         }
         settled
             .into_iter()
-            .map(|record| (record.position.sequence(), record.lost))
+            .map(|record| (record.source.position.sequence(), record.lost))
             .collect()
     }
 }
@@ -402,4 +402,54 @@ fn replay_separates_evaluated_spans_from_the_remainder() {
     );
     assert_eq!(fixture.ingest(&[1]), None);
     assert_eq!(fixture.numbers(30), [1]);
+}
+
+#[test]
+fn deferred_trace_is_due_again_only_after_another_span() {
+    let mut fixture = Fixture::new(RULES);
+    fixture.ingest(&[1, 2]);
+    for (number, trace) in fixture.due(30) {
+        fixture.traces.defer(id(number), trace);
+    }
+    assert!(!fixture.traces.has_scheduled());
+
+    fixture.ingest(&[2, 3]);
+    let due = fixture.due(30).into_iter();
+    let spans = due.map(|(number, trace)| (number, trace.summary.spans));
+    assert_eq!(Vec::from_iter(spans), [(2, 2), (3, 1)]);
+    assert_eq!(fixture.traces.len(), 1);
+}
+
+#[test]
+fn imported_decisions_apply_to_open_traces_and_never_revoke_sampling() {
+    let mut fixture = Fixture::new(RULES);
+    fixture
+        .traces
+        .remember_round(&[decision(4, true)], at(0), 0);
+    fixture.ingest(&[1, 2, 3]);
+
+    let imported = [
+        (1, true, DecisionReason::Policy(1)),
+        (2, false, DecisionReason::Policy(0)),
+        (3, false, DecisionReason::NoPolicy),
+        (4, false, DecisionReason::Policy(0)),
+    ];
+    let imported = imported.map(|(number, is_sampled, reason)| CachedDecision {
+        id: id(number),
+        decision: TraceDecision::new(is_sampled, reason),
+        second: 100,
+    });
+    let (decisions, excluded) = fixture.traces.import(at(2), imported.into());
+    assert_eq!((decisions.len(), excluded.len()), (3, 1));
+    assert_eq!(excluded[0].0, id(2));
+
+    fixture.ingest(&[4]);
+    let due = fixture.due(0).into_iter();
+    let ends = Vec::from_iter(due.map(|(number, trace)| (number, trace.end)));
+    assert_eq!(
+        ends,
+        [1, 4].map(|number| (number, Some(SpanOutcome::Forwarded)))
+    );
+    let due = fixture.due(30);
+    assert!(due[0].0 == 3 && due[0].1.summary.is_remainder);
 }

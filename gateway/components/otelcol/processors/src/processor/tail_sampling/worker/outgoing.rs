@@ -26,7 +26,7 @@ use super::{
     super::{
         arrival::SpanArrival,
         routing::{ROUTING_DELAY, SpanRouting, split_by_owner},
-        traces::{PendingRecord, SpanOutcome},
+        traces::{PendingRecord, SpanOutcome, SpanRecord},
     },
     SharedState,
 };
@@ -44,7 +44,8 @@ const OVERFLOW_POLL: Duration = Duration::from_millis(100);
 struct OutgoingRecord {
     accepted_at: SystemTime,
     metadata: RequestMetadata,
-    bytes: usize,
+    source: SpanRecord,
+    spans: u64,
     /// Its shards that stay on this node, and are not indexed yet.
     unindexed: usize,
     /// Its shards that are indexed, and have spans without an outcome.
@@ -70,42 +71,43 @@ impl OutgoingRecord {
 
 /// Part of an outgoing record that this node must index.
 pub(super) struct LocalShard {
-    pub(super) position: wal::Position,
-    /// The size of the whole record.
-    pub(super) record_bytes: usize,
+    /// The whole record.
+    pub(super) source: SpanRecord,
     pub(super) body: Bytes,
     pub(super) arrival: SpanArrival,
+}
+
+/// An outgoing record whose spans all have an outcome.
+pub(super) struct CompletedRecord {
+    pub(super) position: wal::Position,
+    pub(super) lost: Vec<(SpanOutcome, u64)>,
 }
 
 pub(super) struct OutgoingSpans {
     common: Arc<SharedState>,
     routing: Arc<SpanRouting>,
     tenant: Tenant,
-    queue: wal::Queue,
     owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     outbox: Outbox,
     /// By sequence number.
     records: BTreeMap<u64, OutgoingRecord>,
     /// Shards that now belong to this node, or that no owner has stored.
     local: VecDeque<Shard>,
+    completed: Vec<CompletedRecord>,
 }
 
 impl OutgoingSpans {
     /// Returns `None` unless the component is clustered.
-    pub(super) fn new(
-        common: &Arc<SharedState>,
-        key: &QueueKey,
-        queue: &wal::Queue,
-    ) -> Option<Self> {
+    pub(super) fn new(common: &Arc<SharedState>, key: &QueueKey) -> Option<Self> {
         Some(Self {
             routing: common.routing.clone()?,
             common: common.clone(),
             tenant: key.tenant.clone(),
-            queue: queue.clone(),
             owners: common.ctx.services().cluster().owners(),
             outbox: Outbox::new(&common.ctx, key),
             records: BTreeMap::new(),
             local: VecDeque::new(),
+            completed: Vec::new(),
         })
     }
 
@@ -124,6 +126,16 @@ impl OutgoingSpans {
         !self.local.is_empty()
     }
 
+    /// Whether any spans wait for their owner.
+    pub(super) fn is_sending(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    /// Returns the records that the caller must acknowledge.
+    pub(super) fn take_completed(&mut self) -> Vec<CompletedRecord> {
+        std::mem::take(&mut self.completed)
+    }
+
     /// The position of the first unacknowledged record.
     pub(super) fn cursor(&self) -> Option<wal::Position> {
         let sequence = self.records.keys().next()?;
@@ -139,12 +151,17 @@ impl OutgoingSpans {
         })
     }
 
-    pub(super) fn add(&mut self, entry: &wal::Entry, metadata: RequestMetadata, body: Bytes) {
+    pub(super) fn add(&mut self, entry: &wal::Entry, context: BatchContext, body: Bytes) {
         let sequence = entry.position.sequence();
         let record = OutgoingRecord {
             accepted_at: entry.record.accepted_at,
-            metadata,
-            bytes: body.len(),
+            metadata: context.metadata,
+            source: SpanRecord {
+                position: entry.position,
+                bytes: body.len(),
+                revision: context.revision.clone(),
+            },
+            spans: entry.record.items,
             unindexed: 0,
             indexed: 0,
             lost: Vec::new(),
@@ -157,10 +174,11 @@ impl OutgoingSpans {
             ring: owners.fingerprint(),
             items: entry.record.items,
             body,
+            revision: context.revision,
             queued_at: Instant::now(),
         };
         self.route(whole, &owners);
-        self.acknowledge_if_complete(sequence);
+        self.finish_if_complete(sequence);
     }
 
     /// Replaces a shard with one for each of its owners.
@@ -176,6 +194,7 @@ impl OutgoingSpans {
                 ring: owners.fingerprint(),
                 items: part.items,
                 body: part.body,
+                revision: shard.revision.clone(),
                 queued_at: shard.queued_at,
             };
             if member == me {
@@ -236,7 +255,7 @@ impl OutgoingSpans {
 
         for shard in delivered {
             outgoing.routing.counters.forwarded.inc_by(shard.items);
-            outgoing.acknowledge_if_complete(shard.sequence);
+            outgoing.finish_if_complete(shard.sequence);
         }
         Ok(())
     }
@@ -269,18 +288,18 @@ impl OutgoingSpans {
         let now = clock::now();
         let mut commits = Vec::new();
         for (sequence, shards) in undelivered {
+            let spans: u64 = shards.iter().map(|shard| shard.items).sum();
             // Indexed spans have no other copy than their record.
             let record = self.records.get(&sequence);
-            let is_partly_sent = self.outbox.forwarded(sequence) > 0;
-            let Some(record) = record.filter(|it| is_partly_sent && it.indexed == 0) else {
+            let Some(record) = record.filter(|it| spans < it.spans && it.indexed == 0) else {
                 continue;
             };
-            let spans: u64 = shards.iter().map(|shard| shard.items).sum();
             let bodies: Vec<Bytes> = shards.into_iter().map(|shard| shard.body).collect();
             let batch = Batch {
                 context: BatchContext {
                     tenant: self.tenant.clone(),
                     metadata: record.metadata_at(now),
+                    revision: record.source.revision.clone(),
                     ..BatchContext::default()
                 },
                 payload: OtlpPayload::plain(Signal::Traces, spans, protos::merge(&bodies)).into(),
@@ -299,7 +318,7 @@ impl OutgoingSpans {
                 record.unindexed = 0;
                 record.lost.push((SpanOutcome::HandedOff, spans));
             }
-            self.acknowledge_if_complete(sequence);
+            self.finish_if_complete(sequence);
         }
         if let Some(refusal) = last_refusal {
             let component = self.common.ctx.id();
@@ -314,8 +333,7 @@ impl OutgoingSpans {
         record.unindexed -= 1;
         record.indexed += 1;
         Some(LocalShard {
-            position: wal::Position::from_sequence(shard.sequence),
-            record_bytes: record.bytes,
+            source: record.source.clone(),
             body: shard.body,
             arrival: record.arrival(),
         })
@@ -323,17 +341,17 @@ impl OutgoingSpans {
 
     /// Records the outcome of a local shard. Returns false if its record is not an outgoing one.
     pub(super) fn complete(&mut self, shard: &PendingRecord) -> bool {
-        let sequence = shard.position.sequence();
+        let sequence = shard.source.position.sequence();
         let Some(record) = self.records.get_mut(&sequence) else {
             return false;
         };
         record.indexed -= 1;
         record.lost.extend_from_slice(&shard.lost);
-        self.acknowledge_if_complete(sequence);
+        self.finish_if_complete(sequence);
         true
     }
 
-    fn acknowledge_if_complete(&mut self, sequence: u64) {
+    fn finish_if_complete(&mut self, sequence: u64) {
         let Entry::Occupied(entry) = self.records.entry(sequence) else {
             return;
         };
@@ -345,7 +363,7 @@ impl OutgoingSpans {
         let forwarded = self.outbox.take_forwarded(sequence);
         lost.extend((forwarded > 0).then_some((SpanOutcome::HandedOff, forwarded)));
         let position = wal::Position::from_sequence(sequence);
-        self.common.acknowledge(&self.queue, position, &lost);
+        self.completed.push(CompletedRecord { position, lost });
     }
 }
 
@@ -361,7 +379,12 @@ mod tests {
         let record = OutgoingRecord {
             accepted_at: at(100),
             metadata: RequestMetadata::new([("x-team".to_owned(), "a".to_owned())]),
-            bytes: 0,
+            source: SpanRecord {
+                position: wal::Position::default(),
+                bytes: 0,
+                revision: None,
+            },
+            spans: 1,
             unindexed: 0,
             indexed: 0,
             lost: Vec::new(),

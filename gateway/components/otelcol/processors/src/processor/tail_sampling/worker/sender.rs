@@ -1,4 +1,5 @@
-//! Rereads the spans of traces from the WAL, and sends them to the output or to their new owners.
+//! Rereads the spans of traces from the WAL, and sends them to the output, to their new owners or
+//! back to their queue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use engine::{
-    batch::{BatchContext, OtlpPayload, QueueKey},
+    batch::{Batch, BatchContext, OtlpPayload, QueueKey},
     cluster::{StateChunk, StateExport},
     delivery::batch_of,
     graph::ComponentError,
@@ -19,7 +20,7 @@ use futures::{
     StreamExt,
     stream::{self, FuturesUnordered},
 };
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use support::rounds::{ROUND_BYTES_MAX, RoundShare};
 use tokio::time::sleep;
@@ -27,10 +28,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
-        arrival::SpanArrival,
+        arrival::{HandoffInput, SpanArrival},
         probability::{ThresholdUpdate, write_thresholds},
         span_fields::TraceIdReader,
-        traces::{PendingTrace, SpanOutcome, TraceTable},
+        traces::{PendingTrace, SpanOutcome, SpanRecord, TraceTable},
     },
     SharedState, TICK,
 };
@@ -54,9 +55,6 @@ const READ_RETRY: Duration = Duration::from_secs(1);
 /// The destination index of spans without a destination.
 pub(super) const NO_DESTINATION: u64 = u64::MAX;
 
-/// The worker was cancelled.
-pub(super) struct WorkerStopped;
-
 /// A batch of spans with the same destination and context.
 struct SpanBatch {
     to: u64,
@@ -65,14 +63,14 @@ struct SpanBatch {
     bodies: Vec<Bytes>,
     bytes: usize,
     spans: u64,
-    /// The records that the spans come from.
-    records: Vec<wal::Position>,
+    /// The records that the spans come from, with their span counts.
+    records: Vec<(wal::Position, u64)>,
 }
 
 /// The spans to reread, and the changes to make to them.
 pub(super) struct SpanSelection {
-    /// The size of each record, in WAL order, which is the order on disk.
-    records: BTreeMap<wal::Position, usize>,
+    /// In WAL order, which is the order on disk.
+    records: BTreeMap<wal::Position, SpanRecord>,
     /// The destination index by sequence number and trace. A trace's spans in other records have been
     /// sent already.
     destinations: HashMap<(u64, TraceId), u64>,
@@ -98,11 +96,17 @@ impl SpanSelection {
             self.thresholds.insert(id, trace.threshold);
         }
         for (number, _) in &trace.pieces {
-            if let Some(record) = table.record(*number) {
-                self.records.insert(record.position, record.bytes);
-                self.destinations
-                    .insert((record.position.sequence(), id), to);
-            }
+            self.add_piece(table, id, *number, to);
+        }
+    }
+
+    /// Selects the spans that a trace has in the record with this number, unchanged.
+    pub(super) fn add_piece(&mut self, table: &TraceTable, id: TraceId, number: u32, to: u64) {
+        if let Some(record) = table.record(number) {
+            let position = record.source.position;
+            let source = || record.source.clone();
+            self.records.entry(position).or_insert_with(source);
+            self.destinations.insert((position.sequence(), id), to);
         }
     }
 
@@ -117,14 +121,75 @@ pub(super) enum SpanDestination {
     On,
     /// The cluster member at the destination index.
     Members(StateExport, Vec<String>),
+    /// The end of the component's own queue.
+    Backlog,
 }
 
-/// Spans that could not be delivered.
-pub(super) struct ForwardFailure {
-    pub(super) to: u64,
-    records: Vec<wal::Position>,
-    /// Their outcome, or `None` if they stay pending on this node.
-    pub(super) end: Option<SpanOutcome>,
+/// The spans that could not be delivered.
+#[derive(Default)]
+pub(super) struct SendFailures {
+    /// The destination index and record of spans that stay pending on this node. [`NO_DESTINATION`]
+    /// stands for all of a record.
+    unsent: HashSet<(u64, wal::Position)>,
+    /// The number of dropped spans by record and outcome.
+    lost: BTreeMap<wal::Position, Vec<(SpanOutcome, u64)>>,
+}
+
+impl SendFailures {
+    fn unsent(to: u64, records: impl IntoIterator<Item = wal::Position>) -> Self {
+        Self {
+            unsent: records.into_iter().map(|record| (to, record)).collect(),
+            lost: BTreeMap::new(),
+        }
+    }
+
+    /// Charges the refused spans of a batch to its records. Only their total is known.
+    fn refused(mut records: Vec<(wal::Position, u64)>, refused: &[(&'static str, u64)]) -> Self {
+        let mut failures = Self::default();
+        for &(reason, mut remaining) in refused {
+            for (position, spans) in &mut records {
+                let charged = remaining.min(*spans);
+                remaining -= charged;
+                *spans -= charged;
+                failures.add_lost(*position, SpanOutcome::Refused(reason), charged);
+            }
+        }
+        failures
+    }
+
+    fn add_lost(&mut self, record: wal::Position, outcome: SpanOutcome, spans: u64) {
+        if spans > 0 {
+            self.lost.entry(record).or_default().push((outcome, spans));
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.unsent.extend(other.unsent);
+        for (record, lost) in other.lost {
+            self.lost.entry(record).or_default().extend(lost);
+        }
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    pub(super) fn is_unsent(&self, to: u64, record: wal::Position) -> bool {
+        self.unsent.contains(&(to, record)) || self.unsent.contains(&(NO_DESTINATION, record))
+    }
+
+    /// Removes up to `spans` dropped spans of a record that have the same outcome.
+    pub(super) fn take_lost(
+        &mut self,
+        record: wal::Position,
+        spans: u32,
+    ) -> Option<(SpanOutcome, u32)> {
+        let lost = self.lost.get_mut(&record)?;
+        let (outcome, remaining) = lost.iter_mut().find(|(_, remaining)| *remaining > 0)?;
+        let taken = u32::try_from(*remaining).map_or(spans, |count| count.min(spans));
+        *remaining -= u64::from(taken);
+        Some((*outcome, taken))
+    }
 }
 
 /// Sends the spans of one tenant. It runs alongside the tenant's worker.
@@ -142,48 +207,52 @@ impl SpanSender {
         &self,
         mut selection: SpanSelection,
         destination: &SpanDestination,
-    ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
+    ) -> SendFailures {
         let mut records = std::mem::take(&mut selection.records);
         let selection = Arc::new(selection);
         let mut reads = FuturesUnordered::new();
-        let mut failures = Vec::new();
+        let mut failures = SendFailures::default();
         loop {
+            // A stopping worker does not reread spans only to have them refused too.
+            if failures.has_unsent() && self.stop.is_cancelled() {
+                let unread = std::mem::take(&mut records).into_keys();
+                failures.merge(SendFailures::unsent(NO_DESTINATION, unread));
+            }
             while !records.is_empty() && reads.len() < READS_AT_ONCE {
                 let share = self.common.rounds.begin();
                 // A smaller share means that memory is scarce.
                 if !reads.is_empty() && share.bytes_max < ROUND_BYTES_MAX {
                     break;
                 }
-                let mut positions = Vec::new();
+                let mut group = BTreeMap::new();
                 let mut bytes = 0;
                 while bytes < share.bytes_max
-                    && let Some((position, length)) = records.pop_first()
+                    && let Some((position, record)) = records.pop_first()
                 {
-                    bytes += length;
-                    positions.push(position);
+                    bytes += record.bytes;
+                    group.insert(position, record);
                 }
-                reads.push(self.send_records(positions, bytes, share, &selection, destination));
+                reads.push(self.send_records(group, bytes, share, &selection, destination));
             }
 
             match reads.next().await {
-                Some(result) => failures.extend(result?),
-                None => return Ok(failures),
+                Some(failed) => failures.merge(failed),
+                None => return failures,
             }
         }
     }
 
     async fn send_records(
         &self,
-        positions: Vec<wal::Position>,
+        records: BTreeMap<wal::Position, SpanRecord>,
         bytes: usize,
         _share: RoundShare,
         selection: &Arc<SpanSelection>,
         destination: &SpanDestination,
-    ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
+    ) -> SendFailures {
         let charged = bytes.min(ROUND_BYTES_MAX) as u32;
         let mut memory = self.common.read_bytes.acquire_many(charged).await.ok();
-        let mut failures = Vec::new();
-        let span_batches = self.gather(positions, selection, &mut failures).await?;
+        let (span_batches, mut failures) = self.gather(Arc::new(records), selection).await;
         let deliveries = span_batches
             .into_iter()
             .map(|span_batch| self.deliver(span_batch, destination));
@@ -192,8 +261,8 @@ impl SpanSender {
             tokio::select! {
                 biased;
                 delivered = deliveries.next() => match delivered {
-                    Some(delivered) => failures.extend(delivered?),
-                    None => return Ok(failures),
+                    Some(failed) => failures.merge(failed),
+                    None => return failures,
                 },
                 // A tenant whose output is blocked must not stop the others.
                 () = sleep(TICK), if memory.is_some() => memory = None,
@@ -201,94 +270,109 @@ impl SpanSender {
         }
     }
 
-    /// Extracts the wanted spans from records into batches. Corrupt records are added to
-    /// `failures`.
+    /// Extracts the wanted spans from records into batches. Retries until the worker stops.
     async fn gather(
         &self,
-        positions: Vec<wal::Position>,
+        records: Arc<BTreeMap<wal::Position, SpanRecord>>,
         selection: &Arc<SpanSelection>,
-        failures: &mut Vec<ForwardFailure>,
-    ) -> Result<Vec<SpanBatch>, WorkerStopped> {
+    ) -> (Vec<SpanBatch>, SendFailures) {
         loop {
             let queue = self.queue.clone();
             let key = self.key.clone();
-            let positions = positions.clone();
+            let sources = records.clone();
             let selection = selection.clone();
-            let reread = move || reread_spans(&queue, &key, &positions, &selection);
+            let reread = move || reread_spans(&queue, &key, &sources, &selection);
             let permit = self.common.read_permits.acquire().await;
             let gathered = engine::task::run_blocking(reread).await;
             drop(permit);
             match gathered.unwrap_or_else(|error| Err(error.into())) {
-                Ok((span_batches, corruption)) => {
-                    failures.extend(corruption);
-                    return Ok(span_batches);
-                }
+                Ok(gathered) => return gathered,
                 Err(error) => {
                     let component = self.common.ctx.id();
                     tracing::error!(%component, "failed to reread sampled spans from the WAL: {error}");
-                    self.pause(READ_RETRY).await?;
                 }
+            }
+
+            let backoff = self.stop.run_until_cancelled(sleep(READ_RETRY));
+            if backoff.await.is_none() {
+                let unread = records.keys().copied();
+                return (Vec::new(), SendFailures::unsent(NO_DESTINATION, unread));
             }
         }
     }
 
-    /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
-    /// member is retried for a few seconds.
-    async fn deliver(
-        &self,
-        span_batch: SpanBatch,
-        destination: &SpanDestination,
-    ) -> Result<Option<ForwardFailure>, WorkerStopped> {
-        let to = span_batch.to;
-        let records = span_batch.records;
-        let body = protos::merge(&span_batch.bodies);
-        if let SpanDestination::Members(export, members) = destination {
-            let chunk = StateChunk {
-                metadata: span_batch.context.metadata,
-                ..StateChunk::new(span_batch.context.tenant, body)
-            };
-            let is_stored = export.send(&members[to as usize], chunk).await.is_ok();
-            let end = None;
-            return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
-        }
+    /// Sends a batch. The output is retried until it accepts or permanently refuses, or the worker
+    /// stops. A cluster member is retried for a few seconds.
+    async fn deliver(&self, span_batch: SpanBatch, destination: &SpanDestination) -> SendFailures {
+        let SpanBatch {
+            to,
+            context,
+            bodies,
+            spans,
+            records,
+            ..
+        } = span_batch;
+        let body = protos::merge(&bodies);
+        drop(bodies);
 
-        let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
-            OtlpPayload::plain(Signal::Traces, span_batch.spans, body)
-        } else {
-            OtlpPayload::shard(Signal::Traces, span_batch.spans, body)
+        let is_stored = match destination {
+            SpanDestination::On => {
+                let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
+                    OtlpPayload::plain(Signal::Traces, spans, body)
+                } else {
+                    OtlpPayload::shard(Signal::Traces, spans, body)
+                };
+                let mut output = Output::new(context, [spans.into()]);
+                let sent = self.common.output.send(&mut output, &self.stop).await;
+                if sent.is_ok() {
+                    return SendFailures::refused(records, output.refused());
+                }
+                false
+            }
+            SpanDestination::Members(export, members) => {
+                let chunk = StateChunk {
+                    tenant: context.tenant,
+                    metadata: context.metadata,
+                    revision: context.revision.and_then(|revision| revision.to_peer()),
+                    body,
+                };
+                export.send(&members[to as usize], chunk).await.is_ok()
+            }
+            SpanDestination::Backlog => {
+                let payload = OtlpPayload::plain(Signal::Traces, spans, body).into();
+                let input = HandoffInput(self.common.backlog.clone());
+                let submitted = self
+                    .common
+                    .intake
+                    .submit(&input, Batch { context, payload });
+                submitted.await.is_ok()
+            }
         };
-        let mut output = Output::new(span_batch.context, [spans.into()]);
-        let sent = self.common.output.send(&mut output, &self.stop).await;
-        sent.map_err(|_| WorkerStopped)?;
 
-        let refused = output.refused().last();
-        let end = refused.map(|(reason, _)| SpanOutcome::Refused(reason));
-        Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
-    }
-
-    async fn pause(&self, duration: Duration) -> Result<(), WorkerStopped> {
-        tokio::select! {
-            () = sleep(duration) => Ok(()),
-            () = self.stop.cancelled() => Err(WorkerStopped),
+        if is_stored {
+            return SendFailures::default();
         }
+        SendFailures::unsent(to, records.into_iter().map(|(position, _)| position))
     }
 }
 
-/// Rereads records and extracts the wanted spans.
+/// Rereads records and extracts the wanted spans. Those of corrupt records are lost.
 fn reread_spans(
     queue: &wal::Queue,
     key: &QueueKey,
-    positions: &[wal::Position],
+    sources: &BTreeMap<wal::Position, SpanRecord>,
     selection: &SpanSelection,
-) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), ComponentError> {
+) -> Result<(Vec<SpanBatch>, SendFailures), ComponentError> {
+    let positions: Vec<_> = sources.keys().copied().collect();
     let records = queue
-        .read_again(positions)
+        .read_again(&positions)
         .map_err(|error| error.to_string())?;
-    let mut missing: BTreeSet<_> = positions.iter().copied().collect();
+    let mut missing = BTreeSet::from_iter(positions);
     let mut span_batches: Vec<SpanBatch> = Vec::new();
     for (position, record) in records {
         missing.remove(&position);
         let mut batch = batch_of(key, &record)?;
+        batch.context.revision = sources.get(&position).and_then(|it| it.revision.clone());
 
         let metadata = &mut batch.context.metadata;
         let arrival = SpanArrival::new(record.accepted_at, metadata);
@@ -320,12 +404,12 @@ fn reread_spans(
             add_to_batch(&mut span_batches, &batch.context, position, part);
         }
     }
-    let corruption = (!missing.is_empty()).then(|| ForwardFailure {
-        to: NO_DESTINATION,
-        records: missing.into_iter().collect(),
-        end: Some(SpanOutcome::Damaged),
-    });
-    Ok((span_batches, corruption))
+
+    let mut failures = SendFailures::default();
+    for position in missing {
+        failures.add_lost(position, SpanOutcome::Damaged, u64::MAX);
+    }
+    Ok((span_batches, failures))
 }
 
 /// Appends part of a record to the last compatible batch, or starts a new batch.
@@ -339,6 +423,7 @@ fn add_to_batch(
     let fits = |span_batch: &&mut SpanBatch| {
         span_batch.to == part.bucket
             && span_batch.bytes + bytes <= BATCH_BYTES
+            && span_batch.context.revision == context.revision
             && (&span_batch.context.metadata, span_batch.context.merging)
                 == (&context.metadata, context.merging)
     };
@@ -346,7 +431,7 @@ fn add_to_batch(
         span_batch.bodies.push(part.body);
         span_batch.bytes += bytes;
         span_batch.spans += part.items;
-        span_batch.records.push(record);
+        span_batch.records.push((record, part.items));
         return;
     }
     span_batches.push(SpanBatch {
@@ -355,18 +440,6 @@ fn add_to_batch(
         bodies: vec![part.body],
         bytes,
         spans: part.items,
-        records: vec![record],
+        records: vec![(record, part.items)],
     });
-}
-
-/// Maps each record with undelivered spans to their outcome.
-pub(super) fn outcomes_by_record(
-    failures: &[ForwardFailure],
-) -> BTreeMap<wal::Position, SpanOutcome> {
-    let outcomes = failures
-        .iter()
-        .filter_map(|failure| Some((failure.end?, &failure.records)));
-    outcomes
-        .flat_map(|(outcome, records)| records.iter().map(move |record| (*record, outcome)))
-        .collect()
 }

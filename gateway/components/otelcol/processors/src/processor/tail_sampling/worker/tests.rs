@@ -1,6 +1,7 @@
 //! Tests of the component with a real WAL and a paused clock.
 
 mod cluster;
+mod stop;
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +11,7 @@ use std::{
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryBudget, OtlpPayload, Payload, Refusal,
-        StagedWrites,
+        RefusalKind, RequestMetadata, StagedWrites,
     },
     graph::{Component as _, ComponentError},
     ingest::Intake,
@@ -34,6 +35,8 @@ use super::{
     *,
 };
 
+const SAMPLER: &str = "otelcol.processor.tail_sampling.x";
+
 /// Samples traces with an error.
 const ERRORS: &str = "policy {
     name = \"errors\"
@@ -46,6 +49,8 @@ const ERRORS: &str = "policy {
 struct CountingOutput {
     is_full: AtomicBool,
     has_refused: AtomicBool,
+    /// The batches that contain this trace get this refusal.
+    refusal: Mutex<Option<(u64, Refusal)>>,
     spans: Mutex<BTreeMap<u64, u64>>,
     /// The trace state of each trace's last span.
     trace_states: Mutex<BTreeMap<u64, String>>,
@@ -60,9 +65,19 @@ impl Consumer for CountingOutput {
             }
             let body = batch.payload.otlp()?.bytes().unwrap();
             let scopes = resources(&body).flat_map(|resource| resource.scopes());
+            let trace_of =
+                |span: Span<'_>| u64::from_be_bytes(span.trace_id()[8..].try_into().unwrap());
+            let received = Vec::from_iter(scopes.flat_map(|scope| scope.entries()).map(Span::new));
+            if let Some((trace, refusal)) = &*self.refusal.lock()
+                && received.iter().any(|span| trace_of(*span) == *trace)
+            {
+                self.has_refused.store(true, Ordering::Relaxed);
+                return Err(refusal.clone());
+            }
+
             let mut spans = self.spans.lock();
-            for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
-                let trace = u64::from_be_bytes(span.trace_id()[8..].try_into().unwrap());
+            for span in received {
+                let trace = trace_of(span);
                 *spans.entry(trace).or_default() += 1;
                 self.trace_states
                     .lock()
@@ -96,7 +111,10 @@ impl Fixture {
     }
 
     fn with_services(services: Services, blocks: &str) -> Self {
-        let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
+        let ctx = ComponentContext::alone(SAMPLER, services.clone());
+        services
+            .configured()
+            .replace(&"".into(), [SAMPLER.into()].into());
         let output = Arc::new(CountingOutput::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
         let component = Component::new(&arguments, ctx, output.clone()).unwrap();
@@ -127,6 +145,14 @@ impl Fixture {
     }
 
     async fn submit(&self, input: &dyn Consumer, tenant: &str, traces: &[i64]) {
+        let context = BatchContext {
+            tenant: engine::batch::Tenant::new(tenant).unwrap(),
+            ..BatchContext::default()
+        };
+        self.submit_with(input, context, traces).await;
+    }
+
+    async fn submit_with(&self, input: &dyn Consumer, context: BatchContext, traces: &[i64]) {
         let span = |trace: &i64| {
             let code = if *trace < 0 { 2 } else { 0 };
             let mut trace_id = vec![0; 8];
@@ -154,10 +180,7 @@ impl Fixture {
         let request = ExportTraceServiceRequest { resource_spans };
         let body = request.encode_to_vec().into();
         let batch = Batch {
-            context: BatchContext {
-                tenant: engine::batch::Tenant::new(tenant).unwrap(),
-                ..BatchContext::default()
-            },
+            context,
             payload: Payload::Otlp(OtlpPayload::plain(
                 Signal::Traces,
                 traces.len() as u64,
@@ -189,6 +212,13 @@ impl Fixture {
             .iter()
             .map(|(trace, spans)| (*trace, *spans))
             .collect()
+    }
+
+    /// Replaces the component and its output, as a reload does.
+    async fn reload(self, blocks: &str) -> Self {
+        self.stop.cancel();
+        self.running.await.unwrap().unwrap();
+        Self::with_services(self.services, blocks)
     }
 
     /// Stops the component gracefully, or simulates a crash.
@@ -340,6 +370,26 @@ async fn full_output_is_retried() {
     fixture.output.is_full.store(false, Ordering::Relaxed);
     advance_until("all is there", || fixture.forwarded() == [(1, 2)]).await;
     advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_refused_part_of_a_batch_counts_as_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, ERRORS);
+    let too_large = Refusal {
+        kind: RefusalKind::TooLarge,
+        ..Refusal::unavailable("too_large", "one span is too large")
+    };
+    *fixture.output.refusal.lock() = Some((3, too_large));
+    fixture.send(&[-1, -2]).await;
+    fixture.send(&[-3, -4, 5]).await;
+    wait_until("all are read", || fixture.open() == 5).await;
+    advance_until("all are decided", || fixture.queue().unwrap().items == 0).await;
+
+    let stats = fixture.queue().unwrap();
+    assert_eq!(fixture.forwarded(), [(1, 1), (2, 1), (4, 1)]);
+    assert_eq!((stats.delivered, stats.dropped["too_large"]), (3, 1));
     fixture.end(true).await;
 }
 

@@ -1,18 +1,19 @@
 //! Tests of samplers that are connected by real gossip and a mock peer link.
 
-use std::{net::SocketAddr, time::SystemTime};
+use std::{fs, net::SocketAddr, path::Path, time::SystemTime};
 
 use chitchat::transport::ChannelTransport;
 use engine::cluster::{
     ClusterNode, DiskProbe, JoinListing, MinimumSize, NodeEnvironment, OrderTimeout, PeerAck,
     PeerError, PeerLink, PeerRequest,
 };
+use engine::services::DrainLimits;
 use futures::future::BoxFuture;
 use ring::{Cluster, EncryptedUdp, Key, KeyRing};
 
 use super::*;
 
-const SAMPLER: &str = "otelcol.processor.tail_sampling.x";
+const CLUSTERED: &str = "clustering { enabled = true }";
 
 #[derive(Default)]
 struct Network {
@@ -47,6 +48,17 @@ impl DiskProbe for Network {
 impl Network {
     /// Starts node 1, or another one that joins it.
     async fn start(
+        self: &Arc<Self>,
+        number: u16,
+        wal: &tempfile::TempDir,
+        blocks: &str,
+    ) -> Fixture {
+        let blocks = format!("decision_wait = \"1s\"\n{CLUSTERED}\n{ERRORS}\n{blocks}");
+        self.start_with(number, wal, &blocks).await
+    }
+
+    /// Like [`Network::start`], with all arguments of the sampler.
+    async fn start_with(
         self: &Arc<Self>,
         number: u16,
         wal: &tempfile::TempDir,
@@ -90,9 +102,7 @@ impl Network {
         services.join(node.clone());
         self.nodes.lock().insert(number.to_string(), node.clone());
 
-        let blocks =
-            format!("decision_wait = \"1s\"\nclustering {{ enabled = true }}\n{ERRORS}\n{blocks}");
-        let fixture = Fixture::with_services(services, &blocks);
+        let fixture = Fixture::with_services(services, blocks);
         node.activate().await;
         fixture
     }
@@ -227,4 +237,140 @@ async fn waiting_spans_of_sampled_traces_survive_a_crash_and_the_end_of_clusteri
         *spans.entry(trace).or_default() += count;
     }
     assert!(spans.values().all(|count| *count >= 4), "{spans:?}");
+}
+
+#[tokio::test]
+async fn late_spans_follow_their_decision_on_a_new_owner_and_after_its_restart() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], "").await;
+    first
+        .send_as("", &[errors(), Vec::from_iter(41..=80)].concat())
+        .await;
+    until("all are decided", || is_drained(&first)).await;
+
+    let second = network.start(2, &wals[1], "").await;
+    until("the new owner has persisted the decisions", || {
+        journal(&second).is_some_and(|journal| journal.pending_records() > 0)
+    })
+    .await;
+
+    // On its own, each span would get the opposite decision.
+    let late = Vec::from_iter((1..=40).chain(-80..=-41));
+    first.send_as("", &late).await;
+    until("all are decided", || {
+        is_drained(&first) && is_drained(&second)
+    })
+    .await;
+    let moved = second.forwarded();
+    assert!(!moved.is_empty() && moved.iter().all(|(trace, _)| *trace <= 40));
+    assert_eq!(forwarded_spans(&first) + forwarded_spans(&second), 80);
+    second.end(true).await;
+
+    let restarted = Fixture::new(&wals[1], &format!("decision_wait = \"1s\"\n{ERRORS}"));
+    restarted.send_as("", &Vec::from_iter(1..=40)).await;
+    until("all are decided", || is_drained(&restarted)).await;
+    assert_eq!(restarted.forwarded(), moved);
+}
+
+#[tokio::test]
+async fn crash_does_not_repeat_the_spans_that_owners_have_stored() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let blocks = format!("decision_wait = \"1h\"\n{CLUSTERED}\n{ERRORS}");
+    let first = network.start_with(1, &wals[0], &blocks).await;
+    let second = network.start_with(2, &wals[1], &blocks).await;
+    network.until_shared().await;
+
+    // The second outgoing record follows a local one, whatever their order within a request.
+    let mut end = wal::Position::default();
+    for _ in 0..2 {
+        first.send_as("", &errors()).await;
+        end = first
+            .services
+            .wal()
+            .find_queue(&first.queue().unwrap().name)
+            .unwrap()
+            .end();
+        until("the owner has its spans", || {
+            let stats = first.queue().unwrap();
+            first.open() + second.open() == 40
+                && stats.items * 40 == stats.accepted * first.open() as u64
+        })
+        .await;
+    }
+    until("the progress is stored", || {
+        journal(&first).is_some_and(|it| it.pending_records() > 0 && it.first_pending() >= end)
+    })
+    .await;
+
+    // Closing the WAL would persist all acknowledgements.
+    copy_directory(&wals[0].path().join("wal"), &wals[2].path().join("wal"));
+    let restarted = Fixture::new(&wals[2], &format!("decision_wait = \"1s\"\n{ERRORS}"));
+    until("all are decided", || is_drained(&restarted)).await;
+    assert_eq!(forwarded_spans(&restarted), 2 * first.open() as u64);
+}
+
+#[tokio::test]
+async fn reload_does_not_repeat_the_traces_that_were_handed_off() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let blocks = |wait| format!("decision_wait = \"{wait}\"\n{CLUSTERED}\n{ERRORS}");
+    let first = network.start_with(1, &wals[0], &blocks("1h")).await;
+    first.send_as("", &errors()).await;
+    let second = network.start_with(2, &wals[1], &blocks("1h")).await;
+    until("traces are handed off", || {
+        second.open() > 0 && first.open() + second.open() == 40
+    })
+    .await;
+
+    let first = first.reload(&blocks("1s")).await;
+    until("the others are decided", || is_drained(&first)).await;
+    assert_eq!(
+        forwarded_spans(&first) + second.queue().unwrap().accepted,
+        40
+    );
+}
+
+#[tokio::test]
+async fn queue_that_may_be_handed_off_keeps_only_undecided_spans() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let blocks = format!("decision_wait = \"1h\"\nclustering {{ enabled = false }}\n{ERRORS}");
+    let first = network.start_with(1, &wals[0], &blocks).await;
+    let _second = network.start_with(2, &wals[1], &blocks).await;
+    network.until_shared().await;
+
+    first.send_as("", &[-1, 1, 2]).await;
+    first.services.shutdown().begin(DrainLimits {
+        started_at: Instant::now(),
+        timeout: Duration::MAX,
+        stall_timeout: None,
+    });
+    first.services.shutdown().begin_drain();
+    until("the error is forwarded", || first.forwarded() == [(1, 2)]).await;
+    first.end(true).await;
+
+    let restarted = Fixture::new(&wals[0], &format!("decision_wait = \"1h\"\n{ERRORS}"));
+    until("the other trace is read", || restarted.open() == 1).await;
+    assert_eq!(restarted.queue().unwrap().items, 1);
+}
+
+fn journal(fixture: &Fixture) -> Option<wal::Queue> {
+    fixture
+        .services
+        .wal()
+        .find_queue(&format!("journal/{SAMPLER}:"))
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
 }
