@@ -311,6 +311,30 @@ async fn removed_sampler_flushes_into_its_output_at_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shutdown_neither_drops_nor_waits_for_traces_that_are_not_sampled_yet() {
+    let (all, errors) = (
+        "\"always_sample\"",
+        "\"status_code\"\nstatus_code { status_codes = [\"ERROR\"] }",
+    );
+    let pipeline = TracePipeline::start(PipelineOptions {
+        outputs: &[SAMPLER],
+        components: &sampler().replace(all, errors),
+        flags: &["--storage.drain-timeout=1h"],
+        ..PipelineOptions::default()
+    })
+    .await;
+    assert_eq!(pipeline.send_spans("work").await, 200);
+    pipeline.gateway.end().await.unwrap();
+    assert_eq!(pipeline.backend.counts().items, 0);
+
+    let file = pipeline.directory.path().join("config.alloy");
+    let configuration = fs::read_to_string(file).unwrap().replace(errors, all);
+    let restarted = Gateway::start(pipeline.directory.path(), &configuration, &[]).await;
+    restarted.unwrap().end().await.unwrap();
+    assert_eq!(pipeline.backend.counts().items, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn trace_search_reports_the_outcome_at_each_destination() {
     let pipeline = TracePipeline::start(PipelineOptions {
         outputs: &[DOWN, UP],
