@@ -23,7 +23,6 @@ mod otlp;
 mod otlp_profiles;
 pub(crate) mod otlp_series;
 mod partition;
-mod pinned;
 pub(crate) mod plain_cache;
 mod prometheus;
 mod pyroscope;
@@ -50,7 +49,6 @@ pub use metric_unit::MetricUnit;
 pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
-pub use pinned::PinnedConsumers;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{
@@ -143,9 +141,12 @@ pub struct BatchContext {
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,
-    /// The consumers to use instead of the running ones, for data that was queued before a reload. It
+    /// A hash of the source and of the Prometheus relabel rules that the batch has passed. It is not
+    /// stored in the WAL.
+    pub path_hash: u64,
+    /// Whether a destination must drop the Prometheus series that it has not received recently. It
     /// is not stored in the WAL.
-    pub pinned: Option<Arc<PinnedConsumers>>,
+    pub is_for_known_series: bool,
     /// The processors and outputs to use instead of the running ones, for data that has waited in a
     /// queue.
     pub revision: Option<Arc<Revision>>,

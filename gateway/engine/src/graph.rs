@@ -68,7 +68,7 @@ pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};
 pub use input_signals::{InputSignals, UnsupportedSignal};
 pub(crate) use port::track_drops;
-pub use port::{ComponentPort, ConsumerHandle, PortHold, Tap, input_from_value};
+pub use port::{ComponentPort, ConsumerHandle, Tap, input_from_value};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
 pub use removed_readers::RemovedReaders;

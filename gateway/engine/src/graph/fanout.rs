@@ -81,11 +81,6 @@ impl Fanout {
         MetricConsumers::find(vec![self.ports.clone()])
     }
 
-    /// The inputs of the consumers.
-    pub fn ports(&self) -> &[Arc<ComponentPort>] {
-        &self.ports
-    }
-
     /// Whether there are no consumers.
     pub fn is_empty(&self) -> bool {
         self.ports.is_empty()

@@ -46,7 +46,7 @@ type OutputLinks = Mutex<Vec<Weak<[Arc<ComponentPort>]>>>;
 /// Keeps a component's input open after a reload has removed it, because another component has
 /// queued data for it.
 #[derive(Debug)]
-pub struct PortHold {
+pub(super) struct PortHold {
     _count: Arc<()>,
 }
 
@@ -127,14 +127,8 @@ impl ComponentPort {
         self.target.store(target.map(Arc::new));
     }
 
-    /// The consumer that receives batches now.
-    pub fn consumer(&self) -> Option<Arc<dyn Consumer>> {
-        let target = self.target.load();
-        target.as_ref().map(|target| target.consumer.clone())
-    }
-
     /// Keeps the input open until the result is dropped.
-    pub fn hold(&self) -> PortHold {
+    pub(super) fn hold(&self) -> PortHold {
         PortHold {
             _count: self.holds.clone(),
         }
@@ -334,7 +328,6 @@ fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
     if subscribers.receiver_count() > 0 {
         let mut copy = batch.clone();
         copy.context.reservation = None;
-        copy.context.pinned = None;
         copy.context.revision = None;
         // An error means that the last subscriber has just left.
         let _ = subscribers.send(copy);
@@ -360,8 +353,6 @@ impl Consumer for ComponentPort {
         let consumed = async move {
             let in_flight = self.in_flight.clone();
             let target = self.target.load_full();
-            let pinned = batch.context.pinned.as_ref();
-            let pinned = pinned.and_then(|pinned| pinned.find(&self.id)).cloned();
             let hop = match &batch.context.revision {
                 Some(revision) => revision.hop(&self.id)?,
                 None => None,
@@ -369,7 +360,7 @@ impl Consumer for ComponentPort {
             let revised = hop.as_ref().and_then(|hop| hop.processor.as_ref());
             let revised = revised.map(|processor| &processor.input);
             let running = target.as_ref().map(|target| &target.consumer);
-            let consumer = pinned.as_ref().or(revised).or(running).ok_or_else(|| {
+            let consumer = revised.or(running).ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
 

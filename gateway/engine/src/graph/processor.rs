@@ -103,13 +103,6 @@ pub struct ProcessorComponent<P> {
     outputs: Box<dyn Consumer>,
 }
 
-impl<P> ProcessorComponent<P> {
-    /// The consumer of processed batches.
-    pub fn outputs(&self) -> &dyn Consumer {
-        &*self.outputs
-    }
-}
-
 impl<P: Processor> Component for ProcessorComponent<P> {
     type Arguments = P::Arguments;
     type Exports = P::Exports;
