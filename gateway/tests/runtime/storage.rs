@@ -9,6 +9,7 @@ mod plateau;
 mod positions;
 mod queues;
 mod releases;
+mod revisions;
 mod sizing;
 mod stores;
 mod wal;

@@ -119,6 +119,47 @@ async fn stopping_node_hands_off_waiting_and_undecided_spans() {
     .await;
 }
 
+/// Only the first node knows the processor that drops a trace. It sends one half of the traces as
+/// shards, and hands off the other half when it stops.
+#[tokio::test(flavor = "multi_thread")]
+async fn spans_keep_their_processors_on_a_node_that_never_had_them() {
+    let mut samplers = SamplerNodes::start(2, &configuration("1h")).await;
+    let filter = r#"otelcol.processor.filter "first" {
+        traces { span = ["span_id == SpanID(0x0000000000000001)"] }
+        output { traces = [otelcol.exporter.otlphttp.out.input] }
+    }"#;
+    let filtered = configuration("1h").replace(
+        "exporter.otlphttp.out.input",
+        "processor.filter.first.input",
+    );
+    samplers.cluster.set_configuration(&(filtered + filter));
+    samplers.nodes[0].get("/-/reload").await;
+
+    let target = ClientTarget::new(OtlpProtocol::Grpc, samplers.receiver.to_string());
+    let client = OtlpClient::new(target);
+    for trace in 0..TRACES {
+        let request = traces::request_of(vec![traces::span(trace, 0), traces::span(trace, 1)]);
+        assert!(matches!(
+            client.send(&request).await,
+            SendOutcome::Acked { .. }
+        ));
+    }
+    until("the other node has its traces", async || {
+        samplers.nodes[0].metric(FORWARDED).await > 0.0
+    })
+    .await;
+    samplers.nodes[0].process.terminate(TIMEOUT).await.unwrap();
+
+    samplers.cluster.set_configuration(&configuration("1s"));
+    samplers.nodes[1].get("/-/reload").await;
+    samplers.until_delivered().await;
+    let arrived = samplers.arrived.lock();
+    assert!(
+        arrived.values().all(|spans| spans.iter().eq(&[1])),
+        "{arrived:?}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn reload_sends_no_span_to_its_owner_again() {
     let samplers = SamplerNodes::start(2, &configuration("1h")).await;
