@@ -23,6 +23,7 @@ pub mod positions;
 pub mod push_ingest;
 pub mod rate_limited_log;
 pub mod receivers;
+pub mod recent_series;
 pub mod relabeller;
 pub mod response_memory;
 pub mod rounds;

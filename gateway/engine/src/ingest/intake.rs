@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, debug_span};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::dedup;
 use crate::{
@@ -278,6 +279,7 @@ impl Intake {
         let items = batch.items();
         let tenant = batch.context.tenant.clone();
         let bytes = batch.payload.uncompressed_bytes();
+        batch.context.path_hash = xxh3_64(self.component.as_bytes());
         batch.context.held_by =
             (self.backpressure != Backpressure::Retry).then(|| self.component.clone());
         // Held until the response, so that data in flight stays within the memory budget.

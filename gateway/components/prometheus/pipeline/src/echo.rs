@@ -77,6 +77,10 @@ impl Component {
     /// Prints a batch and records the outcome in the ledger. A failed write is not retried, so that
     /// a broken console does not hold up other destinations.
     async fn print_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        // It keeps no record of the series that it has printed.
+        if batch.context.is_for_known_series {
+            return Ok(StagedWrites::nothing());
+        }
         let requested = batch.payload.prometheus()?;
         let body = requested.body().clone();
         let items = requested.items();

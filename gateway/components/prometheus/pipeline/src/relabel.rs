@@ -31,6 +31,7 @@ use support::{
     blocks::rule::{self, RuleBlock},
     component_metrics,
 };
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{MetricsReceiver, fanout};
 
@@ -68,6 +69,7 @@ pub type Component = ProcessorComponent<SeriesRelabeler>;
 /// Applies relabel rules to series.
 pub struct SeriesRelabeler {
     rules: RelabelRules,
+    rules_hash: u64,
     counters: RelabelCounters,
 }
 
@@ -84,6 +86,7 @@ impl Processor for SeriesRelabeler {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
+            rules_hash: xxh3_64(format!("{:?}", arguments.rules).as_bytes()),
             counters: RelabelCounters::new(ctx),
         })
     }
@@ -101,6 +104,8 @@ impl Processor for SeriesRelabeler {
         _: &ComponentContext,
         effects: &mut CommitEffects,
     ) -> Result<(), Refusal> {
+        let path = &mut batch.context.path_hash;
+        *path = xxh3_64_with_seed(&path.to_le_bytes(), self.rules_hash);
         let relabeled = self.edit(batch.payload.prometheus()?);
         effects.add(&self.counters.forwarded, relabeled.items());
         batch.payload = Payload::Prometheus(relabeled);

@@ -32,8 +32,8 @@ use backend::RemoteWriteBackend;
 use backlog_rules::BacklogRules;
 use engine::{
     batch::{
-        Batch, Codec, ConsumeFuture, Consumer, Payload, PrometheusPayload, QueueKey, Refusal,
-        RequestMetadata, StagedWrites, copy_cost, offload,
+        Batch, BatchContext, Codec, ConsumeFuture, Consumer, Payload, PrometheusPayload, QueueKey,
+        Refusal, RequestMetadata, StagedWrites, copy_cost, offload,
     },
     delivery::{
         self, APPLIED_RULES, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
@@ -43,8 +43,9 @@ use engine::{
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise_timestamp};
-use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder, index_active};
+use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder};
 use protos::prometheus::Version;
+use support::recent_series::RecentSeries;
 use tokio_util::sync::CancellationToken;
 
 use super::{MetricsReceiver, ReceiverExports};
@@ -60,6 +61,7 @@ pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
     input: InputMetrics,
+    recent: RecentSeries,
     routes: Vec<EndpointGroup>,
     drops_everything: TotalFailure,
 }
@@ -113,6 +115,7 @@ impl graph::Component for Component {
 
         Ok(Self {
             input: InputMetrics::new(&ctx),
+            recent: RecentSeries::new(&ctx),
             drops_everything: TotalFailure::new(ctx.states(), "write_relabel_config"),
             arguments,
             ctx,
@@ -142,6 +145,7 @@ impl graph::Component for Component {
         let deliver = async {
             try_join_all(senders).await?;
             stop.cancelled().await;
+            self.recent.save_at_shutdown().await;
             Ok(())
         };
         tokio::select! {
@@ -228,9 +232,12 @@ impl Consumer for Component {
 }
 
 impl Component {
-    async fn stage_batch(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+    async fn stage_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
+        if !self.recent.remove_unknown(&mut batch)? {
+            return Ok(StagedWrites::nothing());
+        }
         let received = batch.payload.prometheus()?.clone();
-        let (latest, prepared) = self.prepare(&received).await?;
+        let (latest, prepared) = self.prepare(&received, &batch.context).await?;
         let mut staged = if self.routes.is_empty() {
             self.ctx.input().handle_dead_end(&batch, "endpoint")?
         } else {
@@ -288,8 +295,10 @@ impl Component {
     async fn prepare(
         &self,
         received: &PrometheusPayload,
+        context: &BatchContext,
     ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
         let active = self.input.active();
+        let record_recent = self.recent.recorder(context);
         let bytes = received.body().len();
         let received = received.clone();
         let outgoing: Vec<_> = self
@@ -300,14 +309,23 @@ impl Component {
         let costs = outgoing.iter().map(|outgoing| outgoing.cost(bytes));
         let cost = costs.sum::<usize>().max(copy_cost(bytes));
         let work = move || {
-            if outgoing.is_empty() {
-                return (index_active(&received, &active).summary.latest, Vec::new());
-            }
-            let prepared = outgoing
-                .iter()
-                .map(|outgoing| outgoing.prepare(&received, &active));
-            let prepared: Vec<_> = prepared.collect();
-            (prepared[0].latest, prepared)
+            let mut hashes = Vec::new();
+            let prepared = Vec::from_iter(outgoing.iter().map(|outgoing| {
+                // Each route finds the same series.
+                hashes.clear();
+                outgoing.prepare(&received, &mut hashes)
+            }));
+            let latest = match prepared.first() {
+                Some(first) => first.latest,
+                None => {
+                    let index = received.index();
+                    hashes.extend_from_slice(&index.hashes);
+                    index.summary.latest
+                }
+            };
+            hashes.iter().for_each(|hash| active.record(*hash));
+            record_recent(&hashes);
+            (latest, prepared)
         };
         offload(cost, work).await.map_err(not_ready)
     }

@@ -33,7 +33,11 @@ use protos::{
     otlp::{ExportMetricsServiceRequest, Message},
     prometheus::to_otlp::{Dropped, Origin},
 };
-use support::receivers::prometheus::{MetricsReceiver, ReceiverExports};
+use support::{
+    receivers::prometheus::{MetricsReceiver, ReceiverExports},
+    recent_series::RecentSeries,
+};
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::conversion::ConversionArguments;
 
@@ -55,6 +59,7 @@ pub struct Arguments {
 pub struct Component {
     ctx: ComponentContext,
     outputs: SignalRouter,
+    recent: RecentSeries,
     conversion: ConversionArguments,
     /// Added to each resource that lacks them.
     pod_attributes: BTreeMap<String, String>,
@@ -67,6 +72,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
+            recent: RecentSeries::new(&ctx),
             ctx,
             outputs,
             conversion: arguments.conversion,
@@ -82,6 +88,12 @@ impl graph::Component for Component {
 
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
         Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        stop.cancelled().await;
+        self.recent.save_at_shutdown().await;
+        Ok(())
     }
 }
 
@@ -105,6 +117,7 @@ impl Component {
     ) -> Self {
         let outputs = output.outputs(&ctx);
         Self {
+            recent: RecentSeries::new(&ctx),
             ctx,
             outputs,
             conversion,
@@ -132,6 +145,11 @@ impl Component {
     }
 
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
+        if !self.recent.remove_unknown(&mut batch)? {
+            return Ok(StagedWrites::nothing());
+        }
+        self.recent.recorder(&batch.context)(&batch.payload.prometheus()?.index().hashes);
+
         let tenant = batch.context.tenant.clone();
         let unknown = Origin::default();
         let origin = batch.context.origin.take();

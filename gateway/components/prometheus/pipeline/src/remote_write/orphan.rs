@@ -13,10 +13,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, Definition, NoExports, component},
 };
 
-use super::{
-    active::ActiveSeries,
-    outgoing::{EncodingOptions, SeriesEncoder},
-};
+use super::outgoing::{EncodingOptions, SeriesEncoder};
 
 pub(crate) static ORPHAN: Definition = component::<OrphanWriter>("orphan");
 
@@ -51,7 +48,6 @@ pub(super) struct OrphanEndpoint {
 struct OrphanWriter {
     queues: OrphanedQueues,
     encoders: Vec<SeriesEncoder>,
-    active: ActiveSeries,
 }
 
 impl graph::Component for OrphanWriter {
@@ -64,7 +60,6 @@ impl graph::Component for OrphanWriter {
         Ok(Self {
             queues: OrphanedQueues::new(ctx),
             encoders: options.map(SeriesEncoder::new).collect(),
-            active: ActiveSeries::new(),
         })
     }
 
@@ -85,13 +80,16 @@ impl Consumer for OrphanWriter {
 
 impl OrphanWriter {
     async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        if batch.context.is_for_known_series {
+            return Ok(StagedWrites::nothing());
+        }
         let key = QueueKey {
             signal: batch.signal(),
             tenant: batch.context.tenant.clone(),
         };
         let mut staged = StagedWrites::nothing();
         for (index, encoder) in self.encoders.iter().enumerate() {
-            let prepared = encoder.prepare(batch.payload.prometheus()?, &self.active);
+            let prepared = encoder.prepare(batch.payload.prometheus()?, &mut Vec::new());
             for (replica, piece) in prepared.pieces {
                 let context = BatchContext {
                     metadata: RequestMetadata::new([

@@ -28,7 +28,6 @@ use support::{blocks::rule, clock};
 use tokio::time::Instant;
 
 use super::{
-    active::ActiveSeries,
     arguments::{Arguments, EndpointBlock, MetadataConfig},
     orphan::OrphanEndpoint,
 };
@@ -193,11 +192,11 @@ impl SeriesEncoder {
         }
     }
 
-    /// Prepares a request, and marks its series as active.
+    /// Prepares a request, and appends the hashes of its series to `hashes`.
     pub(super) fn prepare(
         &self,
         received: &PrometheusPayload,
-        active: &ActiveSeries,
+        hashes: &mut Vec<u64>,
     ) -> PreparedRequests {
         let described = self.describe(received);
         if described.is_none()
@@ -205,7 +204,8 @@ impl SeriesEncoder {
         {
             let mut prepared = PreparedRequests::default();
             for request in requests {
-                let index = index_active(&request, active);
+                let index = request.index();
+                hashes.extend_from_slice(&index.hashes);
                 prepared.latest = prepared.latest.max(index.summary.latest);
                 prepared
                     .pieces
@@ -213,7 +213,7 @@ impl SeriesEncoder {
             }
             return prepared;
         }
-        self.rewrite(received, described.unwrap_or_default(), active)
+        self.rewrite(received, described.unwrap_or_default(), hashes)
     }
 
     /// Divides a request without copying it. Returns `None` if a series must be changed or split.
@@ -258,7 +258,7 @@ impl SeriesEncoder {
         &self,
         received: &PrometheusPayload,
         described: Vec<Metadata<'_>>,
-        active: &ActiveSeries,
+        hashes: &mut Vec<u64>,
     ) -> PreparedRequests {
         let options = &self.options;
         let parts = Parts {
@@ -279,7 +279,7 @@ impl SeriesEncoder {
             let (original, series) = whole.split_labels();
             let mut hash = SeriesIndex::hash_of(original);
             let sample = series.only_sample();
-            active.record(hash);
+            hashes.push(hash);
             let time = sample.map(|sample| sample.timestamp);
             prepared.latest = prepared
                 .latest
@@ -525,18 +525,6 @@ fn find_chunk_ends(fields: &[u8], chunk_items: u64) -> Vec<usize> {
 
     ends.push(offset);
     ends
-}
-
-/// Indexes a request, and marks its series as active.
-pub(super) fn index_active(
-    received: &PrometheusPayload,
-    active: &ActiveSeries,
-) -> Arc<SeriesIndex> {
-    let index = received.index();
-    for hash in &index.hashes {
-        active.record(*hash);
-    }
-    index
 }
 
 /// Splits a request by HA replica, and compresses each part.
