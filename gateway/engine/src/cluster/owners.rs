@@ -77,7 +77,7 @@ impl OwnershipSnapshot {
     }
 
     /// The ring, if there is a cluster.
-    pub(crate) fn ring(&self) -> Option<&Ring> {
+    pub fn ring(&self) -> Option<&Ring> {
         self.membership.as_ref().map(|membership| &membership.ring)
     }
 

@@ -22,6 +22,7 @@
 //! ```
 
 mod clustering;
+mod keyed_output;
 mod service;
 pub(crate) mod sharding;
 
@@ -34,6 +35,7 @@ use engine::{
     ingest::Intake,
     net::ListenAddress,
 };
+use keyed_output::KeyedSeriesOutput;
 use protos::prometheus::Version;
 use service::RemoteWriteService;
 use sharding::SeriesShards;
@@ -160,11 +162,10 @@ impl graph::Component for Component {
         let clustering = Some(clustering.unwrap_or(ClusteringBlock::OMITTED));
         let router = clustering.filter(|block| block.enabled).and_then(|block| {
             let is_balancing = self.ctx.services().cluster().workload().is_counting();
-            let shards = SeriesShards {
-                series_by: block.series_by(is_balancing),
-            };
+            let series_by = block.series_by(is_balancing);
+            let outputs = KeyedSeriesOutput::new(&self.ctx, series_by.clone(), outputs.clone());
+            let (shards, outputs) = (SeriesShards { series_by }, Arc::new(outputs));
             let intake = Intake::new(&self.ctx);
-            let outputs = Arc::new(outputs.clone());
             let router = ShardRouter::new(shards, &self.ctx, intake, outputs, [Signal::Metrics])?;
             Some(router.by_default(is_default))
         });

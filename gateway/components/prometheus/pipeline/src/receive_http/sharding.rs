@@ -106,6 +106,26 @@ impl ShardFormat for SeriesShards {
     }
 }
 
+/// Splits a request into one part for each ring key. Metadata without samples has no key.
+pub(super) fn split_by_key(
+    request: &PrometheusPayload,
+    context: SplitContext<'_>,
+) -> Vec<(Option<RingKey>, Payload)> {
+    let mut target_keys = TargetKeys::new(context.routing_key.unwrap_or_default(), context);
+    let mut keys = Vec::new();
+    let mut positions = HashMap::new();
+    let position_of = |labels: Labels<'_>| {
+        let key = target_keys.ring_key(labels);
+        *positions.entry(key).or_insert_with(|| {
+            keys.push(key);
+            keys.len() - 1
+        })
+    };
+    let parts = request.partition(position_of, |_| usize::MAX).into_iter();
+    let with_key = |(position, part): (usize, Payload)| (keys.get(position).copied(), part);
+    parts.map(with_key).collect()
+}
+
 /// Computes the ring keys of one request's series, and the sizes of its targets.
 struct TargetKeys<'a> {
     series_by: &'a [String],
