@@ -1,6 +1,7 @@
 //! Tests clusters of Corten processes on loopback.
 
 mod aggregation;
+mod aggregation_changes;
 mod default_routing;
 mod handoff;
 mod log_order;

@@ -7,6 +7,7 @@ mod admit;
 mod apply;
 mod clock_step;
 mod inputs;
+mod lifetime;
 mod output;
 mod pending;
 mod relabel;
@@ -18,10 +19,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::admit::SampleCounts;
 pub(crate) use self::{admit::AHEAD_MAX, rewind::SKEW_MAX};
+pub use self::{admit::SampleCounts, lifetime::RuleChanges};
 use self::{
     inputs::Inputs,
+    lifetime::Lifetime,
     output::Output,
     pending::{PendingSample, PendingSamples},
     relabel::YoungSource,
@@ -80,7 +82,7 @@ pub struct Clock {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
     aggregation: Aggregation,
-    /// The rule that created the group.
+    /// The rule that created the group or, for a gauge, that last gave it a value.
     rule: RuleId,
     /// An unknown input that started later cannot have been counted before. For a gauge, this is
     /// the takeover before which inputs may have reported elsewhere, or 0 once all are known.
@@ -108,6 +110,12 @@ pub(crate) struct Group {
     /// Whether an input has had two samples since `tracked_since`, so that a scrape interval has passed.
     #[serde(skip)]
     has_repeated_input: bool,
+    /// The rule of the last value, and when the first node accepted that.
+    #[serde(skip)]
+    last_value: Option<(RuleId, i64)>,
+    /// Whether the outputs get [their label](crate::labels::OUTPUT_LABEL) with the next window.
+    #[serde(skip)]
+    needs_output_label: bool,
 }
 
 impl Group {
@@ -130,6 +138,8 @@ impl Group {
             young_sources: BTreeMap::new(),
             progress: ProgressHistory::default(),
             has_repeated_input: false,
+            last_value: None,
+            needs_output_label: false,
         }
     }
 
@@ -142,25 +152,30 @@ impl Group {
     }
 
     /// Applies the samples that have waited long enough, and emits the windows that have closed.
+    /// Returns whether the group has ended, because its rule was removed.
     pub(crate) fn advance(
         &mut self,
         clock: Clock,
         timing: &Timing,
         is_memory_low: bool,
+        changes: &RuleChanges,
         flush: &mut Flush,
-    ) {
+    ) -> bool {
+        let lifetime = self.observe_rules(changes, clock.now);
         let watermark = self.advance_watermark(clock, timing, is_memory_low);
         let emitted_before = self.emitted;
         if self.next_pass(timing).is_some_and(|due| due <= watermark) {
-            self.apply_until(watermark, timing, flush);
+            self.apply_until(watermark, lifetime, timing, flush);
             self.inputs.release_unused_index();
         }
         if let Some(end) = self.open_window.filter(|end| *end <= watermark) {
-            self.close_window(end, timing, flush);
+            self.close_window(end, lifetime, timing, flush);
         }
         if self.emitted != emitted_before {
             self.expire_state(timing);
         }
+        let ended_at = lifetime.until.filter(|time| *time <= watermark);
+        ended_at.is_some_and(|time| self.end(time, timing, flush))
     }
 
     /// The watermark at which pending samples are applied.
@@ -174,7 +189,7 @@ impl Group {
 
     /// The earliest time at which advancing again has an effect without new input. The watermark
     /// trails the clock by at least `delay`.
-    pub(crate) fn next_due(&self, timing: &Timing) -> Option<i64> {
+    pub(crate) fn next_due(&self, timing: &Timing, changes: &RuleChanges) -> Option<i64> {
         if self.progress.has_backlog() {
             return Some(0);
         }
@@ -182,11 +197,18 @@ impl Group {
             .next_pass(timing)
             .into_iter()
             .chain(self.open_window)
+            .chain(self.end_due(changes))
             .min()?;
         Some(watermark + timing.delay)
     }
 
-    fn apply_until(&mut self, watermark: i64, timing: &Timing, flush: &mut Flush) {
+    fn apply_until(
+        &mut self,
+        watermark: i64,
+        lifetime: Lifetime,
+        timing: &Timing,
+        flush: &mut Flush,
+    ) {
         let encoded = self.pending.take();
         let mut samples = Vec::with_capacity(3 * self.inputs.len());
         let tail = encoded.decode(watermark, &mut samples);
@@ -210,7 +232,7 @@ impl Group {
         samples.sort_by_key(PendingSample::order);
         for simultaneous in samples.chunk_by(|left, right| left.order() == right.order()) {
             if let Some(end) = self.open_window.filter(|end| *end < simultaneous[0].time) {
-                self.close_window(end, timing, flush);
+                self.close_window(end, lifetime, timing, flush);
             }
             if let Some(predecessors) = &mut predecessors {
                 self.inherit_baselines(simultaneous, predecessors);

@@ -4,6 +4,9 @@ use protos::{Fields, write};
 
 pub(crate) const NAME: &[u8] = protos::prometheus::NAME.as_bytes();
 
+/// The label of an output that would otherwise have the same labels as one of its inputs.
+pub(crate) const OUTPUT_LABEL: &[u8] = b"corten_aggregated";
+
 /// The tag of a label in a series, and of the name in a label.
 const FIRST_FIELD: u8 = 0x0a;
 
@@ -98,6 +101,19 @@ pub(crate) fn value_of<'a>(labels: &[RawLabel<'a>], name: &[u8]) -> &'a [u8] {
         .iter()
         .find(|label| label.name == name)
         .map_or(&[], |label| label.value)
+}
+
+pub(crate) fn has_output_label(labels: &[u8]) -> bool {
+    RawLabels(labels).any(|label| label.name == OUTPUT_LABEL)
+}
+
+/// Appends sorted labels, with [`OUTPUT_LABEL`] among them.
+pub(crate) fn write_with_output_label(out: &mut Vec<u8>, labels: &[u8]) {
+    let before = RawLabels(labels).take_while(|label| label.name < OUTPUT_LABEL);
+    let (before, after) = labels.split_at(before.map(|label| label.encoded.len()).sum());
+    out.extend_from_slice(before);
+    write_label(out, OUTPUT_LABEL, b"true");
+    out.extend_from_slice(after);
 }
 
 pub(crate) fn write_label(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {

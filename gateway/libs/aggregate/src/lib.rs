@@ -23,11 +23,13 @@ mod state;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 pub use entry::{Entries, GroupKey, partition};
-pub use group::{Clock, SampleCounts, Timing};
+pub use group::{Clock, RuleChanges, SampleCounts, Timing};
 pub use history::SplitHistory;
 pub use rule::{Aggregation, Grouping, LabelMatcher, Rule, RuleId};
 pub use rule_set::{RuleSet, SplitRequest};
 pub use state::StateError;
-pub use table::{Arrival, Flush, GroupTable};
+pub use table::{Arrival, Flush, GroupTable, RevisionTag};
+pub use transition::NewlyConsumed;

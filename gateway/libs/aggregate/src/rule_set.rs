@@ -10,7 +10,9 @@ use crate::{
     Aggregation, Entries, Rule, RuleId,
     entry::{EntryHeader, Member},
     history::{NameHandling, NameLookup, SplitHistory},
-    labels::{NAME, RawLabel, update_labels, value_of, write_label},
+    labels::{
+        NAME, OUTPUT_LABEL, RawLabel, update_labels, value_of, write_label, write_with_output_label,
+    },
     rule_index::RuleIndex,
 };
 
@@ -46,12 +48,26 @@ struct SeriesRole {
 #[derive(Default)]
 struct EntryBuffers {
     output_labels: Vec<u8>,
+    /// `output_labels` with [`OUTPUT_LABEL`], for the entries that need it.
+    distinct_labels: Vec<u8>,
     group: Vec<u8>,
     source: Vec<u8>,
     /// The rule and the name's ending for which the buffers were filled.
     filled_for: (usize, &'static [u8]),
     /// The state after each leading label that the current series shares with the buffers.
     checkpoints: Vec<LabelCheckpoint>,
+}
+
+impl EntryBuffers {
+    /// An output must not continue the series of an input, whose value is unrelated to its own.
+    fn entry_labels(&mut self, rule: &Rule) -> &[u8] {
+        if !self.source.is_empty() || !rule.suffix.is_empty() {
+            return &self.output_labels;
+        }
+        self.distinct_labels.clear();
+        write_with_output_label(&mut self.distinct_labels, &self.output_labels);
+        &self.distinct_labels
+    }
 }
 
 /// The lengths of the [`EntryBuffers`] and the replica after some labels.
@@ -85,6 +101,26 @@ impl RuleSet {
         &self.ids
     }
 
+    /// The same rules, without those that `is_kept` rejects.
+    ///
+    /// # Errors
+    /// As [`RuleSet::new`].
+    pub fn subset(&self, is_kept: impl Fn(RuleId) -> bool) -> Result<Self, regex::Error> {
+        let kept = self
+            .rules
+            .iter()
+            .zip(&self.ids)
+            .filter(|(_, id)| is_kept(**id));
+        let rules = kept.map(|(rule, _)| rule.clone()).collect();
+        Self::new(rules, self.replica_label.clone())
+    }
+
+    /// Whether both sets treat every series alike.
+    pub fn is_equivalent_to(&self, other: &Self) -> bool {
+        let mut pairs = self.rules.iter().zip(&other.rules);
+        self.ids == other.ids && pairs.all(|(one, other)| one.keep_input == other.keep_input)
+    }
+
     /// Applies the rules to a validated request. Returns `None` if no series matches.
     pub fn split(
         &self,
@@ -92,6 +128,18 @@ impl RuleSet {
         body: &[u8],
         now: i64,
         history: &SplitHistory,
+    ) -> Option<SplitRequest> {
+        self.split_observed(tenant, body, now, history, |_, _| {})
+    }
+
+    /// Like [`RuleSet::split`], and reports each series that a rule consumes.
+    pub(crate) fn split_observed<'a>(
+        &self,
+        tenant: &str,
+        body: &'a [u8],
+        now: i64,
+        history: &SplitHistory,
+        mut on_consumed: impl FnMut(SeriesView<'a>, &EntryHeader),
     ) -> Option<SplitRequest> {
         let accepted_at = history.advance_clock(now);
         let mut names = history.read_names();
@@ -116,7 +164,8 @@ impl RuleSet {
                 continue;
             }
 
-            let (encoded_labels, samples) = series(field.raw).next()?.split_labels();
+            let whole = series(field.raw).next()?;
+            let (encoded_labels, samples) = whole.split_labels();
             let shared = update_labels(&mut labels, previous_labels, encoded_labels.encoded());
             previous_labels = encoded_labels.encoded();
             buffers.checkpoints.truncate(shared);
@@ -150,7 +199,7 @@ impl RuleSet {
                 );
                 split.entries.push(
                     &header,
-                    &buffers.output_labels,
+                    buffers.entry_labels(rule),
                     samples.bytes(),
                     samples.items(),
                 );
@@ -159,6 +208,7 @@ impl RuleSet {
                     let start = fields.offset() - field.raw.len();
                     split.passed.extend_from_slice(&body[copied_until..start]);
                     copied_until = fields.offset();
+                    on_consumed(whole, &header);
                     break;
                 }
             }
@@ -193,6 +243,7 @@ impl RuleSet {
             source,
             filled_for,
             checkpoints,
+            ..
         } = buffers;
         if *filled_for != (position, role.ending) {
             *filled_for = (position, role.ending);
@@ -223,7 +274,9 @@ impl RuleSet {
                 replica = xxh3_64(label.value) as u16;
             } else if label.name == b"le" && role.member.bound().is_some() {
                 output_labels.extend_from_slice(label.encoded);
-            } else if label.name == b"le" || rule.grouping.keeps(label.name) {
+            } else if label.name == b"le"
+                || (rule.grouping.keeps(label.name) && label.name != OUTPUT_LABEL)
+            {
                 output_labels.extend_from_slice(label.encoded);
                 group.extend_from_slice(label.encoded);
             } else {
@@ -325,7 +378,7 @@ impl SeriesRole {
     }
 }
 
-fn has_values(series: SeriesView<'_>) -> bool {
+pub(crate) fn has_values(series: SeriesView<'_>) -> bool {
     series.samples().any(|sample| !is_stale(sample.value))
         || series
             .histograms()

@@ -1,6 +1,6 @@
 //! The groups of one tenant, and which of them need saving.
 
-use std::hint::black_box;
+use std::{collections::BTreeMap, hint::black_box, sync::Arc};
 
 use hashbrown::{HashMap, hash_map::Entry};
 use protos::{
@@ -9,9 +9,10 @@ use protos::{
 };
 
 use crate::{
-    Clock, GroupKey, RuleId, SampleCounts, StateError, Timing,
+    Clock, GroupKey, RuleChanges, RuleId, SampleCounts, StateError, Timing,
     entry::EntryHeader,
     group::{GROUP_BYTES, Group, SKEW_MAX},
+    rule_set::has_values,
     state,
 };
 
@@ -31,12 +32,20 @@ const PREFETCH_ENTRIES: usize = 64;
 /// An entry, and its header if that is valid.
 type ParsedEntry<'a> = (SeriesView<'a>, Option<EntryHeader>);
 
+/// Identifies the processors through which a group's outputs must leave. The caller stores it.
+pub type RevisionTag = [u8; 16];
+
 /// The circumstances in which entries were accepted.
 pub struct Arrival<'a> {
     /// When they were accepted.
     pub time: i64,
     /// Their position in the caller's queue.
     pub sequence: u64,
+    /// The revision under which they were accepted. A group follows that of its latest value.
+    pub revision: RevisionTag,
+    /// A group that has had a value under this revision keeps it, so that its series do not
+    /// alternate between two sets of processors during a rollout.
+    pub current_revision: RevisionTag,
     /// Since when every series that a rule matches has been counted in a group that still exists.
     pub tracked_since: &'a dyn Fn(RuleId) -> i64,
 }
@@ -68,6 +77,7 @@ impl Flush {
 #[derive(Debug)]
 struct TrackedGroup {
     group: Group,
+    revision: RevisionTag,
     /// The sequence of the oldest entry that its saved state lacks.
     unsaved_from: Option<u64>,
     /// The number of the flush that has its state.
@@ -76,9 +86,10 @@ struct TrackedGroup {
 }
 
 impl TrackedGroup {
-    fn new(group: Group, now: i64) -> Box<Self> {
+    fn new(group: Group, revision: RevisionTag, now: i64) -> Box<Self> {
         Box::new(Self {
             group,
+            revision,
             unsaved_from: None,
             saved_in: None,
             saved_at: now,
@@ -107,6 +118,7 @@ pub struct GroupTable {
     now: i64,
     /// An upper bound of the groups' [`Group::latest_clock_time`].
     latest_clock_time: i64,
+    rule_changes: Arc<RuleChanges>,
 }
 
 impl GroupTable {
@@ -127,6 +139,11 @@ impl GroupTable {
             *applied = time.max(*applied);
         }
         *applied
+    }
+
+    /// Sets the changes that the next flushes apply.
+    pub fn observe_rules(&mut self, changes: Arc<RuleChanges>) {
+        self.rule_changes = changes;
     }
 
     /// Sets the current time, and rewinds the groups if a clock was set back. Call it before
@@ -216,6 +233,7 @@ impl GroupTable {
                     };
                     slot.insert(TrackedGroup::new(
                         Group::new(&header, arrival.time, tracked_since),
+                        arrival.revision,
                         arrival.time,
                     ))
                 }
@@ -225,6 +243,10 @@ impl GroupTable {
                 }
             };
 
+            // A staleness marker must follow the samples of its series.
+            if tracked.revision != arrival.current_revision && has_values(entry) {
+                tracked.revision = arrival.revision;
+            }
             counts += tracked.group.admit(
                 &header,
                 entry,
@@ -241,6 +263,28 @@ impl GroupTable {
     /// The keys of all groups.
     pub fn keys(&self) -> Vec<GroupKey> {
         self.groups.keys().copied().collect()
+    }
+
+    /// The keys of all groups, by their revision.
+    pub fn keys_by_revision(&self) -> BTreeMap<RevisionTag, Vec<GroupKey>> {
+        let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (key, tracked) in &self.groups {
+            keys.entry(tracked.revision).or_default().push(*key);
+        }
+        keys
+    }
+
+    /// Until when the groups of a revision can emit without another value. It is `i64::MAX` while
+    /// one has samples to emit.
+    pub fn needs_revision_until(&self, revision: RevisionTag, timing: &Timing) -> i64 {
+        let mut until = 0;
+        for tracked in self.groups.values().filter(|it| it.revision == revision) {
+            until = tracked.group.active_until(timing).max(until);
+            if until == i64::MAX {
+                break;
+            }
+        }
+        until
     }
 
     /// The keys of the groups that this node created or imported before `time`.
@@ -265,9 +309,8 @@ impl GroupTable {
                 continue;
             };
             let output_before = flush.output.len();
-            tracked
-                .group
-                .advance(clock, timing, self.is_memory_low, &mut flush);
+            let (group, changes) = (&mut tracked.group, &self.rule_changes);
+            let has_ended = group.advance(clock, timing, self.is_memory_low, changes, &mut flush);
             visited_inputs += tracked.group.input_count();
 
             let is_due = (clock.now - tracked.saved_at).abs() >= SAVE_INTERVALS * timing.interval;
@@ -277,7 +320,7 @@ impl GroupTable {
             if tracked.group.has_expired(clock, timing) {
                 self.groups.remove(&key);
                 state::encode(key, None, &mut flush.state);
-            } else if is_due || flush.output.len() > output_before {
+            } else if is_due || has_ended || flush.output.len() > output_before {
                 tracked.save(key, clock.now, &mut flush);
             }
         }
@@ -294,7 +337,7 @@ impl GroupTable {
         let times = self.groups.values().flat_map(|tracked| {
             let save_at = tracked.saved_at + SAVE_INTERVALS * timing.interval;
             [
-                tracked.group.next_due(timing),
+                tracked.group.next_due(timing, &self.rule_changes),
                 tracked.unsaved_from.and(Some(save_at)),
             ]
         });
@@ -339,13 +382,18 @@ impl GroupTable {
     ///
     /// # Errors
     /// If the state cannot be read. The table is then unchanged.
-    pub fn restore(&mut self, number: u64, state: &[u8]) -> Result<(), StateError> {
+    pub fn restore(
+        &mut self,
+        number: u64,
+        state: &[u8],
+        revision: RevisionTag,
+    ) -> Result<(), StateError> {
         for (key, group) in state::decode(state)? {
             self.groups.remove(&key);
             if let Some(group) = group {
                 self.latest_clock_time = self.latest_clock_time.max(group.latest_clock_time());
                 // It is due at once, so that frequent restarts cannot keep old flushes alive.
-                let mut tracked = TrackedGroup::new(group, 0);
+                let mut tracked = TrackedGroup::new(group, revision, 0);
                 tracked.saved_in = Some(number);
                 self.groups.insert(key, tracked);
             }
@@ -365,14 +413,19 @@ impl GroupTable {
     ///
     /// # Errors
     /// If the state cannot be read. The table is then unchanged.
-    pub fn import(&mut self, state: &[u8], now: i64) -> Result<Flush, StateError> {
+    pub fn import(
+        &mut self,
+        state: &[u8],
+        revision: RevisionTag,
+        now: i64,
+    ) -> Result<Flush, StateError> {
         let mut flush = self.begin_flush();
         for (key, group) in state::decode(state)? {
             let own_version = self.groups.get(&key).map(|tracked| tracked.group.version());
             if let Some(mut group) = group.filter(|group| Some(group.version()) > own_version) {
                 group.owned_since = now;
                 self.latest_clock_time = self.latest_clock_time.max(group.latest_clock_time());
-                let mut tracked = TrackedGroup::new(group, now);
+                let mut tracked = TrackedGroup::new(group, revision, now);
                 tracked.save(key, now, &mut flush);
                 self.groups.insert(key, tracked);
             }

@@ -6,6 +6,8 @@ mod counters;
 mod gauges;
 mod histograms;
 mod matching;
+mod output_label;
+mod rule_changes;
 mod silence;
 mod storage;
 
@@ -20,6 +22,7 @@ use crate::*;
 /// The time that the tests call second 0. It is the start of a window.
 const EPOCH: i64 = 1_800_000_000_000;
 const STALE: f64 = f64::from_bits(STALE_NAN);
+const REVISION: RevisionTag = [0; 16];
 const TIMING: Timing = Timing {
     interval: 60_000,
     delay: 30_000,
@@ -40,7 +43,12 @@ fn encode_labels(series: &str) -> Vec<u8> {
     encoded
 }
 
+/// Omits the label of outputs, which many tests cause by sending a series without `pod`.
 fn format_labels(series: &TimeSeries) -> String {
+    format_all_labels(series).replace(" corten_aggregated=true", "")
+}
+
+fn format_all_labels(series: &TimeSeries) -> String {
     let pairs: Vec<_> = series
         .labels
         .iter()
@@ -75,6 +83,8 @@ struct TestNode {
     receiving_since: i64,
     /// How far the clock has been set forward.
     advance: i64,
+    /// The revision under which input is accepted.
+    revision: RevisionTag,
     /// Unacknowledged entries, with their sequence and arrival time.
     queue: Vec<(u64, i64, Vec<u8>)>,
     sequence: u64,
@@ -93,6 +103,7 @@ impl TestNode {
             second: 0,
             receiving_since: EPOCH,
             advance: 0,
+            revision: REVISION,
             queue: Vec::new(),
             sequence: 0,
             journal: Vec::new(),
@@ -130,6 +141,8 @@ impl TestNode {
         let arrival = Arrival {
             time: time.min(at(self.second)),
             sequence,
+            revision: self.revision,
+            current_revision: self.revision,
             tracked_since: &|_| EPOCH,
         };
         self.counts += self.table.ingest(&entries, &arrival, &TIMING);
@@ -173,7 +186,9 @@ impl TestNode {
     fn crash(&mut self) {
         self.table = GroupTable::default();
         for flush in &self.journal {
-            self.table.restore(flush.number, &flush.state).unwrap();
+            self.table
+                .restore(flush.number, &flush.state, REVISION)
+                .unwrap();
         }
         for (sequence, time, entries) in std::mem::take(&mut self.queue) {
             self.ingest(sequence, time, entries);
@@ -188,11 +203,12 @@ impl TestNode {
 
     /// Closes all windows, and formats the samples of an output as `value@second`.
     fn output(&mut self, labels: &str) -> String {
+        self.output_where(|series| format_labels(series) == labels)
+    }
+
+    fn output_where(&mut self, is_selected: impl Fn(&TimeSeries) -> bool) -> String {
         self.run_until(self.second + 120);
-        let matching = self
-            .emitted
-            .iter()
-            .filter(|series| format_labels(series) == labels);
+        let matching = self.emitted.iter().filter(|series| is_selected(series));
         let samples = matching.flat_map(|series| &series.samples).map(|sample| {
             let second = (sample.timestamp - EPOCH) as f64 / 1000.0;
             if is_stale(sample.value) {

@@ -1,8 +1,9 @@
 //! Properties of the `aggregate` crate.
 
-use aggregate::{Arrival, Clock, GroupTable, SampleCounts, Timing, partition};
+use aggregate::{Arrival, Clock, GroupTable, RevisionTag, SampleCounts, Timing, partition};
 
 const EPOCH: i64 = 1_800_000_000_000;
+const REVISION: RevisionTag = [0; 16];
 const TIMING: Timing = Timing {
     interval: 60_000,
     delay: 30_000,
@@ -17,14 +18,14 @@ pub fn check_aggregate_entries(input: &[u8]) -> u64 {
 /// Rejected state leaves the table empty, and accepted state can be restored from the WAL.
 fn check_import(input: &[u8]) -> u64 {
     let mut table = GroupTable::default();
-    let Ok(flush) = table.import(input, EPOCH) else {
+    let Ok(flush) = table.import(input, REVISION, EPOCH) else {
         assert!(table.is_empty());
         return 0;
     };
 
     let mut restored = GroupTable::default();
     restored
-        .restore(flush.number, &flush.state)
+        .restore(flush.number, &flush.state, REVISION)
         .expect("saved state is valid");
     assert_eq!(restored.input_count(), table.input_count());
     assert_eq!(restored.output_count(), table.output_count());
@@ -36,6 +37,8 @@ fn check_partitioning(input: &[u8]) -> u64 {
     let arrival = Arrival {
         time: EPOCH + 60_000,
         sequence: 1,
+        revision: REVISION,
+        current_revision: REVISION,
         tracked_since: &|_| EPOCH,
     };
     let mut single_table = GroupTable::default();
@@ -54,7 +57,7 @@ fn check_partitioning(input: &[u8]) -> u64 {
 
     let mut merged_table = GroupTable::default();
     merged_table
-        .import(&state, arrival.time)
+        .import(&state, REVISION, arrival.time)
         .expect("exported state is valid");
     for minute in [2, 3, 15] {
         let now = EPOCH + minute * 60_000;
@@ -78,7 +81,7 @@ fn flush_groups(table: &mut GroupTable, now: i64) -> Vec<u8> {
     while !keys.is_empty() {
         let flush = table.flush(&mut keys, clock, &TIMING);
         GroupTable::default()
-            .restore(flush.number, &flush.state)
+            .restore(flush.number, &flush.state, REVISION)
             .expect("saved state is valid");
         output.extend_from_slice(flush.output.bytes());
     }

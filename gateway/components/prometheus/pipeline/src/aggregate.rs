@@ -2,7 +2,8 @@
 //! across the cluster. Specific to Corten.
 //!
 //! Metric names stay, so queries such as `sum by (job) (rate(...))` keep working. Series that match
-//! no rule are forwarded at once.
+//! no rule are forwarded at once. An output that would have the same labels as one of its inputs
+//! gets the label `corten_aggregated="true"`.
 //!
 //! ```alloy
 //! prometheus.aggregate "apps" {
@@ -23,6 +24,7 @@
 //! ```
 
 mod arguments;
+mod census;
 mod continuity;
 mod input;
 mod journal;
@@ -30,15 +32,17 @@ mod metrics;
 mod placement;
 mod presence;
 mod rejoin;
+mod revisions;
 mod selector;
 #[cfg(test)]
 mod simulation;
 mod store;
 mod transfer;
+mod transition;
 mod worker;
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -46,16 +50,17 @@ use aggregate::{RuleSet, SplitHistory, Timing};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, StagedWrites},
     cluster::StateTransfer,
-    graph::{self, ComponentContext, ComponentError, Fanout},
+    graph::{self, ComponentContext, ComponentError, Fanout, QueueRevisions},
     stateful::{CALL_INTERVAL, OutputPath, StatefulRuntime, TenantStates},
 };
-use support::clock;
+use parking_lot::Mutex;
+use support::{clock, recent_series::RecentSeries};
 use tokio_util::sync::CancellationToken;
 
 pub use self::arguments::Arguments;
 use self::{
-    continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics, presence::Presence,
-    transfer::GroupTransfer, worker::TenantWorker,
+    census::RuleCensus, continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics,
+    presence::Presence, transfer::GroupTransfer, transition::RuleTransition, worker::TenantWorker,
 };
 use crate::{MetricsReceiver, ReceiverExports, fanout};
 
@@ -65,11 +70,16 @@ const TICK: Duration = Duration::from_secs(1);
 /// The `prometheus.aggregate` component.
 pub struct Component {
     ctx: ComponentContext,
-    rules: RuleSet,
+    rules: Arc<RuleSet>,
+    /// Set for a few minutes after a change of the rules.
+    transition: Mutex<Option<Arc<RuleTransition>>>,
+    /// Whether this is the first instance, on a node that has already been forwarding series.
+    may_replace_series: bool,
     timing: Timing,
     state: Arc<ReloadState>,
     queues: Arc<EntryQueues>,
     outputs: Fanout,
+    revisions: Arc<QueueRevisions>,
     /// `None` if this node aggregates on its own.
     transfer: Option<StateTransfer>,
     metrics: AggregateMetrics,
@@ -79,6 +89,9 @@ pub struct Component {
 struct ReloadState {
     tenants: Arc<TenantStates<TenantWorker>>,
     history: SplitHistory,
+    census: Arc<RuleCensus>,
+    /// The instance that started last.
+    running: Mutex<Weak<Component>>,
     presence: OnceLock<Arc<Presence>>,
 }
 
@@ -101,10 +114,18 @@ impl graph::Component for Component {
             // A sample that reached the cluster in time must not become late in an outbox.
             timing.delay += CALL_INTERVAL.as_millis() as i64;
         }
+        let rules = arguments.compile_rules()?;
+        let state = ctx.reload_state::<ReloadState>();
+        let previous = state.running.lock().upgrade();
         Ok(Self {
-            rules: arguments.compile_rules()?,
+            may_replace_series: previous.is_none() && RecentSeries::new(&ctx).exist_on_node(),
+            transition: Mutex::new(
+                previous.and_then(|it| RuleTransition::from_instance(&it, &rules)),
+            ),
+            rules: Arc::new(rules),
             timing,
-            state: ctx.reload_state(),
+            state,
+            revisions: ctx.revisions(),
             queues: Arc::new(EntryQueues::new(&ctx)),
             outputs: fanout(&arguments.forward_to).for_component(&ctx),
             transfer: is_clustered
@@ -134,6 +155,15 @@ impl graph::Component for Component {
             continuity: Continuity::open(&self.ctx, self.rules.ids())?,
             presence,
         };
+        *self.state.running.lock() = Arc::downgrade(&self);
+        let cluster = self.ctx.services().cluster();
+        let has_peers = self.transfer.is_some() && !cluster.active_peers().is_empty();
+        let census = &self.state.census;
+        census.start(self.rules.ids(), &aggregator.continuity, has_peers);
+        if self.may_replace_series {
+            aggregator.begin_first_transition()?;
+        }
+
         let backlog = self.queues.backlog.clone();
         let output = OutputPath::new(&self.ctx, Arc::new(self.outputs.clone()));
         let runtime = StatefulRuntime::new(&self.ctx, aggregator, backlog, output);
@@ -146,20 +176,20 @@ impl graph::Component for Component {
         }
 
         let aggregator = runtime.processor();
-        let workers = runtime.run(stop);
-        let Some(transfer) = &self.transfer else {
+        if self.transfer.is_none() {
             aggregator.presence.resume_alone(aggregator.presence.now());
-            return workers.await;
-        };
-
-        let cluster = self.ctx.services().cluster();
-        let _handler = cluster.register_handler(self.ctx.id(), self.queues.clone());
-        let heartbeat = Box::pin(aggregator.track_presence());
-        let groups = Arc::new(GroupTransfer(runtime.clone()));
-        tokio::select! {
-            result = workers => result,
-            _ = async { tokio::join!(Box::pin(transfer.run(groups)), heartbeat) } => Ok(()),
         }
+        tokio::select! {
+            biased;
+            () = Box::pin(self.join_cluster(&runtime)) => {}
+            () = aggregator.expire_transition() => {}
+            result = runtime.run(stop) => result?,
+        }
+        if self.is_removed() {
+            // If the component returns, its rules are new.
+            Continuity::open(&self.ctx, &[])?;
+        }
+        Ok(())
     }
 }
 
@@ -170,14 +200,37 @@ impl Consumer for Component {
 }
 
 impl Component {
+    /// Serves the other members, if there are any. Never returns.
+    async fn join_cluster(&self, runtime: &Arc<StatefulRuntime<Aggregator>>) {
+        let Some(transfer) = &self.transfer else {
+            return std::future::pending().await;
+        };
+        let cluster = self.ctx.services().cluster();
+        let _handler = cluster.register_handler(self.ctx.id(), self.queues.clone());
+        tokio::join!(
+            Box::pin(census::track_members(runtime)),
+            Box::pin(transfer.run(Arc::new(GroupTransfer(runtime.clone())))),
+            Box::pin(runtime.processor().track_presence()),
+        );
+    }
+
+    /// Whether a reload has removed the component, which runs until its queues are empty.
+    fn is_removed(&self) -> bool {
+        let configured = self.ctx.services().configured();
+        configured.generation() > 0 && !configured.contains(self.ctx.id())
+    }
+
     /// Queues the matched series and forwards the others, in the source's commit.
     async fn split_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
-        let body = batch.payload.prometheus()?.body();
+        let body = batch.payload.prometheus()?.body().clone();
         let tenant = batch.context.tenant.as_str();
-        let Some(split) =
-            self.rules
-                .split(tenant, body, clock::milliseconds(), &self.state.history)
-        else {
+        let (rules, now, history) = (&self.rules, clock::milliseconds(), &self.state.history);
+        let transition = self.transition.lock().clone();
+        let (split, consumed) = match &transition {
+            Some(it) => rules.split_after_change(&it.earlier, tenant, &body, now, history),
+            None => (rules.split(tenant, &body, now, history), Vec::new()),
+        };
+        let Some(split) = split else {
             return self.outputs.consume(batch).await;
         };
 
@@ -192,6 +245,12 @@ impl Component {
             .reservations
             .extend(batch.context.reservation.clone());
 
+        if let Some(transition) = transition
+            && let Some(markers) =
+                Box::pin(transition.end_series(self, &batch.context, &consumed)).await
+        {
+            staged.add_part(markers);
+        }
         if !split.passed.is_empty() {
             batch.payload =
                 Payload::Prometheus(PrometheusPayload::new(split.passed.into(), split.written));

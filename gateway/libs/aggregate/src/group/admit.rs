@@ -11,6 +11,7 @@ use super::{Group, INPUT_BYTES, LOOKBACK, Timing, output::Output, pending::Pendi
 use crate::{
     Arrival,
     entry::{EntryHeader, Member, read_only_sample},
+    labels::has_output_label,
 };
 
 /// How far a timestamp may be in the future, as in Prometheus.
@@ -79,7 +80,10 @@ impl Group {
             counts.over_limit = parts.items();
             return counts;
         };
-        self.aggregation = header.aggregation;
+        // A marker can be from an earlier rule, with another function.
+        if !is_gauge_marker {
+            self.aggregation = header.aggregation;
+        }
         self.last_arrival = self.last_arrival.max(arrival.time);
 
         let context = EntryContext {
@@ -143,6 +147,13 @@ impl Group {
             .iter()
             .position(|output| output.member == header.member);
         let output = position.unwrap_or(self.outputs.len()) as u16;
+        // The length rules out nearly all entries.
+        if let Some(known) = position.map(|position| &self.outputs[position])
+            && labels.len() > known.labels.len()
+            && has_output_label(labels)
+        {
+            self.require_output_label();
+        }
         if let Some(input) = self.inputs.find(header.source, output) {
             return Some(input);
         }
@@ -163,8 +174,22 @@ impl Group {
         if let Some(new_output) = new_output {
             self.outputs.reserve_exact(1);
             self.outputs.push(new_output);
+            if has_output_label(labels) || self.outputs[0].has_label() {
+                self.require_output_label();
+            }
         }
         Some(self.inputs.add(header.source, output))
+    }
+
+    /// All series of a histogram must have the same labels, so they change together.
+    #[cold]
+    fn require_output_label(&mut self) {
+        let is_unused = |output: &Output| output.is_new() || output.has_label();
+        if self.outputs.iter().all(is_unused) {
+            self.outputs.iter_mut().for_each(Output::add_label);
+        } else {
+            self.needs_output_label = true;
+        }
     }
 
     fn admit_sample(
@@ -194,9 +219,22 @@ impl Group {
 
         self.follow_corrected_clock(timestamp, context.now, context.timing);
 
+        if !is_marker {
+            self.last_value = Some((context.header.rule, context.header.accepted_at));
+            if is_gauge {
+                self.rule = context.header.rule;
+            }
+        }
+
         // If the target's clock is ahead, a later sample counts this one's value from the start time.
         let precedes_start = !is_gauge && timestamp < start && start <= timestamp + AHEAD_MAX;
-        if timestamp <= self.inputs.get(context.input).time || precedes_start {
+        let input = self.inputs.get(context.input);
+        // An entry can be replayed after the group has counted it, and has then removed its input.
+        let was_counted = !is_gauge
+            && !input.has_baseline()
+            && timestamp <= self.emitted
+            && context.header.accepted_at <= self.tracked_since;
+        if timestamp <= input.time || precedes_start || was_counted {
             counts.aggregated += 1;
             return;
         }

@@ -9,7 +9,7 @@ use super::LOOKBACK;
 use crate::{
     Flush,
     entry::Member,
-    labels::write_label,
+    labels::{has_output_label, write_label, write_with_output_label},
     native::{INTEGER_MAX, NativeHistogram},
 };
 
@@ -62,6 +62,39 @@ impl Output {
             exemplar: None,
             exemplar_time: 0,
         }
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.status == OutputStatus::Live
+    }
+
+    /// Whether the backend has no total that this one continues.
+    pub(super) fn is_new(&self) -> bool {
+        self.status == OutputStatus::New
+    }
+
+    /// Whether it has the [label that distinguishes it](crate::labels::OUTPUT_LABEL) from an input.
+    pub(super) fn has_label(&self) -> bool {
+        has_output_label(&self.labels)
+    }
+
+    /// Adds that label to an output that [is new](Self::is_new).
+    pub(super) fn add_label(&mut self) {
+        if !self.has_label() {
+            let mut labels = Vec::new();
+            write_with_output_label(&mut labels, &self.labels);
+            self.labels = labels.into();
+        }
+    }
+
+    /// Adds that label between two windows, which starts another series.
+    pub(super) fn restart_with_label(&mut self) {
+        self.add_label();
+        self.total = 0.0;
+        if let Some(total) = &mut self.native {
+            total.histogram = total.histogram.emptied();
+        }
+        self.status = OutputStatus::New;
     }
 
     pub(super) fn estimate_bytes(&self) -> usize {
@@ -190,7 +223,14 @@ impl Output {
         self.status = OutputStatus::Live;
     }
 
-    fn mark_stale(&mut self, time: i64, writer: &mut SeriesWriter) {
+    /// Ends a series that is too old to need a staleness marker.
+    pub(super) fn expire(&mut self) {
+        if self.is_live() {
+            self.status = OutputStatus::Stale;
+        }
+    }
+
+    pub(super) fn mark_stale(&mut self, time: i64, writer: &mut SeriesWriter) {
         if self.status == OutputStatus::Live {
             writer.sample(&self.labels, f64::from_bits(STALE_NAN), time, None);
             self.status = OutputStatus::Stale;

@@ -5,6 +5,7 @@ use hashbrown::HashMap;
 use super::{
     Group, LOOKBACK, Timing,
     inputs::{Input, Inputs},
+    lifetime::Lifetime,
 };
 use crate::{Aggregation, Flush, entry::Member};
 
@@ -89,14 +90,26 @@ impl Group {
         (has_waited || has_long_backlog) && self.inputs.iter().all(|input| input.has_baseline())
     }
 
-    pub(super) fn close_window(&mut self, end: i64, timing: &Timing, flush: &mut Flush) {
+    pub(super) fn close_window(
+        &mut self,
+        end: i64,
+        lifetime: Lifetime,
+        timing: &Timing,
+        flush: &mut Flush,
+    ) {
+        let is_gauge = self.aggregation.is_gauge();
+        let ended_at = lifetime.until.filter(|time| is_gauge && *time < end);
+        if let Some(time) = ended_at {
+            self.mark_outputs_stale(time, timing, flush);
+        }
         self.emitted = end;
         self.open_window = None;
-        if self.aggregation.is_gauge() {
-            if !self.has_all_inputs(end, timing) {
+        if is_gauge {
+            if ended_at.is_some() || end <= lifetime.after || !self.has_all_inputs(end, timing) {
                 return;
             }
             self.tracked_since = 0;
+            self.add_output_label(end, flush);
         }
 
         let lookback = LOOKBACK.max(timing.interval);
@@ -134,6 +147,17 @@ impl Group {
                 flush.report_mixed_layouts(&output.labels);
             }
         }
+        self.add_output_label(end + 1, flush);
+    }
+
+    /// Ends the series that lack a required label at `time`, and starts those that have it.
+    fn add_output_label(&mut self, time: i64, flush: &mut Flush) {
+        if std::mem::take(&mut self.needs_output_label) {
+            for output in self.outputs.iter_mut().filter(|it| !it.has_label()) {
+                output.mark_stale(time, &mut flush.output);
+                output.restart_with_label();
+            }
+        }
     }
 
     /// Renumbers the inputs, so no decoded samples may be in use.
@@ -157,7 +181,7 @@ impl Group {
     }
 
     /// Removes the inputs without a sample since `horizon`, and the outputs without inputs.
-    fn expire_inputs(&mut self, horizon: i64) {
+    pub(super) fn expire_inputs(&mut self, horizon: i64) {
         self.resets.retain(|_, time| *time >= horizon);
         if self.inputs.iter().all(|input| input.time >= horizon) {
             return;

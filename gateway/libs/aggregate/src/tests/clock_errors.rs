@@ -69,7 +69,7 @@ fn group_from_a_node_whose_clock_is_ahead_continues() {
     ahead.table.export(ahead.table.keys()[0], &mut state);
 
     let mut node = TestNode::new(Aggregation::Counter);
-    let flush = node.table.import(&state, at(0)).unwrap();
+    let flush = node.table.import(&state, REVISION, at(0)).unwrap();
     node.commit(flush);
     node.send(&[("m", 10, 8.0), ("m", 70, 10.0)]);
     assert_eq!(node.output("m"), "3@60 5@120");

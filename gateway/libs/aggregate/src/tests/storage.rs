@@ -52,7 +52,7 @@ fn crashes_moves_and_retries_change_no_output() {
                     let state = export_all(&troubled.table);
                     let removal = troubled.table.remove(&troubled.table.keys());
                     troubled.commit(removal);
-                    let import = troubled.table.import(&state, at(second)).unwrap();
+                    let import = troubled.table.import(&state, REVISION, at(second)).unwrap();
                     troubled.commit(import);
                 }
                 2..8 => {
@@ -79,7 +79,7 @@ fn import_keeps_the_version_that_emitted_last() {
 
     assert!(
         node.table
-            .import(&outdated, at(100))
+            .import(&outdated, REVISION, at(100))
             .unwrap()
             .state
             .is_empty()
@@ -157,7 +157,7 @@ fn state_in_format_1_continues() {
     rmp_serde::encode::write(&mut state, &(key, group)).unwrap();
 
     let mut node = TestNode::new(Aggregation::Histogram);
-    node.table.restore(1, &state).unwrap();
+    node.table.restore(1, &state, REVISION).unwrap();
     node.send(&[("m_count pod=a", 10, 5.0)]);
 
     assert_eq!(node.output("m_count"), "47@60");
@@ -171,10 +171,12 @@ fn unreadable_state_is_an_error() {
     let state = export_all(&node.table);
 
     for length in 1..state.len() {
-        node.table.restore(1, &state[..length]).unwrap_err();
+        node.table
+            .restore(1, &state[..length], REVISION)
+            .unwrap_err();
     }
     assert!(matches!(
-        node.table.restore(1, &[2]),
+        node.table.restore(1, &[2], REVISION),
         Err(StateError::Version(2))
     ));
 }

@@ -10,6 +10,10 @@ use wal::PersistentCounter;
 
 pub(super) struct Continuity {
     rules_since: HashMap<RuleId, PersistentCounter>,
+    /// The rules that the previous instance or process did not have.
+    pub(super) added: Vec<RuleId>,
+    /// The rules that only the previous instance or process had.
+    pub(super) removed: Vec<RuleId>,
     /// Guards changes of the counters.
     rewinding: Mutex<()>,
 }
@@ -20,10 +24,12 @@ impl Continuity {
         let prefix = format!("rule-since:{}:", ctx.id());
 
         let mut rules_since = HashMap::new();
+        let (mut added, mut removed) = (Vec::new(), Vec::new());
         for rule in rules {
             let since = wal.open_counter(&format!("{prefix}{rule}"))?;
             if since.get() == 0 {
                 set_counter(&since, clock::milliseconds());
+                added.push(*rule);
             }
             rules_since.insert(*rule, since);
         }
@@ -32,13 +38,16 @@ impl Continuity {
                 .name()
                 .strip_prefix(&prefix)
                 .and_then(|rule| rule.parse::<RuleId>().ok());
-            if rule.is_some_and(|rule| !rules_since.contains_key(&rule)) {
+            if let Some(rule) = rule.filter(|it| since.get() > 0 && !rules_since.contains_key(it)) {
                 set_counter(&since, 0);
+                removed.push(rule);
             }
         }
 
         Ok(Self {
             rules_since,
+            added,
+            removed,
             rewinding: Mutex::default(),
         })
     }

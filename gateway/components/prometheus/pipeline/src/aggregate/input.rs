@@ -9,7 +9,7 @@ use engine::{
         PrometheusPayload, QueueKey, Refusal, RefusalCause, Signal, StagedWrites, Tenant,
     },
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
-    graph::ComponentContext,
+    graph::{ComponentContext, QueueRevisions},
     ingest::Intake,
     stateful::InputBacklog,
 };
@@ -20,6 +20,7 @@ pub(super) struct EntryQueues {
     pub(super) backlog: Arc<InputBacklog>,
     intake: Intake,
     cluster: ClusterNode,
+    revisions: Arc<QueueRevisions>,
 }
 
 impl EntryQueues {
@@ -29,6 +30,7 @@ impl EntryQueues {
             backlog: Arc::new(InputBacklog::new(ctx.clone()).with_clock(clock::now)),
             intake: Intake::behind_backlog(ctx),
             cluster: ctx.services().cluster().clone(),
+            revisions: ctx.revisions(),
         }
     }
 
@@ -76,6 +78,7 @@ impl PeerHandler for EntryQueues {
             let batch = Batch {
                 context: BatchContext {
                     reservation,
+                    revision: self.revisions.accept(request.revision).await?,
                     ..context_of(&request.tenant)
                 },
                 payload: Payload::Prometheus(PrometheusPayload::new(request.body, written)),

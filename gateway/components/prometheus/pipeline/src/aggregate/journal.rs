@@ -5,15 +5,23 @@
 
 use std::collections::VecDeque;
 
-use aggregate::GroupTable;
+use aggregate::{GroupTable, RevisionTag};
 use bytes::Bytes;
 use engine::{
-    batch::QueueKey,
+    batch::{BatchContext, QueueKey, RequestMetadata, RevisionId},
+    delivery::{body_of, record_of},
     graph::{ComponentContext, ComponentError},
     stateful::{Journal, JournalReader},
 };
 
-use super::input::queue_key;
+use super::{
+    Component,
+    input::queue_key,
+    revisions::{GroupRevision, HeldRevisions},
+};
+
+/// The metadata of a record that names the revision of its groups, in hexadecimal. 0.3.0 ignores it.
+const REVISION_KEY: &str = ":revision";
 
 pub(super) struct GroupJournal {
     journal: Journal,
@@ -25,11 +33,12 @@ pub(super) struct GroupJournal {
 impl GroupJournal {
     /// Opens a tenant's journal, and restores its groups into `table`.
     pub(super) async fn open(
-        ctx: &ComponentContext,
+        component: &Component,
         key: &QueueKey,
         table: &mut GroupTable,
+        revisions: &mut HeldRevisions,
     ) -> Result<Self, ComponentError> {
-        let journal = Journal::open(ctx, key).await?;
+        let journal = Journal::open(&component.ctx, key).await?;
         let mut opened = Self {
             reader: journal.reader()?,
             journal,
@@ -37,17 +46,30 @@ impl GroupJournal {
         };
         while let Some(entry) = opened.reader.next().await? {
             let (number, state) = opened.index_entry(&entry)?;
-            table.restore(number, &state)?;
+            let id = find_revision(&body_of(key, &entry.record)?.0);
+            let revision = revisions.hold(GroupRevision::load(component, id).await?);
+            table.restore(number, &state, revision)?;
         }
         table.update_charge();
         Ok(opened)
     }
 
     /// Returns the append that stores the state of a flush.
-    pub(super) fn stage(&self, number: u64, mut state: Vec<u8>) -> (wal::Queue, wal::Record) {
+    pub(super) fn stage(
+        &self,
+        number: u64,
+        mut state: Vec<u8>,
+        revision: Option<RevisionTag>,
+    ) -> (wal::Queue, wal::Record) {
         state.extend_from_slice(&number.to_le_bytes());
+        let revision = revision.map(|tag| format!("{:x}", u128::from_be_bytes(tag)));
+        let context = BatchContext {
+            metadata: RequestMetadata::new(revision.map(|it| (REVISION_KEY.to_owned(), it))),
+            ..BatchContext::default()
+        };
         // The WAL buffers the record, which would keep the spare capacity allocated.
-        self.journal.stage(Bytes::copy_from_slice(&state))
+        let record = record_of(&context, Bytes::copy_from_slice(&state), 0);
+        (self.journal.queue().clone(), record)
     }
 
     /// Removes the flushes with a lower number than `oldest_needed`.
@@ -78,6 +100,12 @@ impl GroupJournal {
         self.records.push_back((number, entry.position));
         Ok((number, body.slice_ref(state)))
     }
+}
+
+fn find_revision(context: &BatchContext) -> Option<RevisionId> {
+    let mut metadata = context.metadata.iter();
+    let (_, digits) = metadata.find(|(name, _)| *name == REVISION_KEY)?;
+    RevisionId::from_bytes(&u128::from_str_radix(digits, 16).ok()?.to_be_bytes())
 }
 
 /// The queues of the tenants that have saved groups.

@@ -36,8 +36,7 @@ impl Placement {
             .map_or(0, |owners| owners.fingerprint())
     }
 
-    /// Selects this node's groups, by their [`ClusterNode::owned_since`]. There is always a batch,
-    /// so that a node without groups still commits their removal.
+    /// Selects this node's groups, by their [`ClusterNode::owned_since`].
     pub(super) fn batch_owned(
         &self,
         cluster: &ClusterNode,
@@ -47,7 +46,7 @@ impl Placement {
             return BTreeMap::from([(0, groups)]);
         };
 
-        let mut batches = BTreeMap::from([(0, Vec::new())]);
+        let mut batches = BTreeMap::<_, Vec<_>>::new();
         for group in groups {
             let key = ring_key(group);
             if owners.has(key) {

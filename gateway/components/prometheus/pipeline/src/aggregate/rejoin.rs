@@ -105,6 +105,8 @@ impl Aggregator {
                 Health::unhealthy(format!("matched series wait in the WAL: {problem}"))
             } else if self.is_paused() {
                 Health::healthy("waiting up to two minutes for the other cluster members to return")
+            } else if !self.component.state.census.partial_rules().is_empty() {
+                Health::healthy("new gauges start when all cluster members have their rules")
             } else {
                 Health::healthy("aggregating across the cluster")
             });

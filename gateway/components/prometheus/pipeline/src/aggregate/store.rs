@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use aggregate::{Clock, Flush, GroupKey, GroupTable, Timing};
+use aggregate::{Clock, Flush, GroupKey, GroupTable, RevisionTag, Timing};
 use engine::{
-    batch::{BatchContext, Payload, PrometheusPayload, QueueKey, Tenant},
+    batch::{
+        BatchContext, MetricUnit, Payload, PrometheusPayload, QueueKey, Signal, Tenant,
+        UNLOADABLE_REVISION,
+    },
     graph::ComponentError,
     stateful::{Checkpoint, Output, Step},
 };
@@ -12,7 +15,12 @@ use protos::prometheus::Written;
 use support::clock;
 use tokio::time::Instant;
 
-use super::{Aggregator, Component, input::context_of, journal::GroupJournal};
+use super::{
+    Aggregator, Component,
+    input::context_of,
+    journal::GroupJournal,
+    revisions::{GroupRevision, HeldRevisions},
+};
 
 /// The minimum time between a tenant's warnings about bucket layouts.
 const LAYOUT_WARNING_INTERVAL: Duration = Duration::from_mins(10);
@@ -30,6 +38,7 @@ impl Component {
 pub(super) struct GroupStore {
     pub(super) table: GroupTable,
     pub(super) journal: GroupJournal,
+    pub(super) revisions: HeldRevisions,
     /// When the store was opened, or the worker last had to wait for the cluster.
     pub(super) receiving_since: i64,
     /// Older groups have been discarded, and older input must not be ingested again.
@@ -42,6 +51,7 @@ pub(super) struct GroupStore {
 pub(super) struct GroupBatch {
     /// See [`BatchContext::owned_since`].
     pub(super) owned_since: u64,
+    pub(super) revision: RevisionTag,
     pub(super) keys: Vec<GroupKey>,
 }
 
@@ -51,9 +61,11 @@ impl GroupStore {
         key: &QueueKey,
     ) -> Result<Self, ComponentError> {
         let mut table = GroupTable::new(component.ctx.state_charge(&key.tenant));
+        let mut revisions = HeldRevisions::default();
         Ok(Self {
-            journal: GroupJournal::open(&component.ctx, key, &mut table).await?,
+            journal: GroupJournal::open(component, key, &mut table, &mut revisions).await?,
             table,
+            revisions,
             receiving_since: clock::milliseconds(),
             superseded_at: 0,
             tenant: key.tenant.clone(),
@@ -85,14 +97,14 @@ impl GroupStore {
 
     pub(super) fn remove(&mut self, keys: &[GroupKey], step: &mut Step) {
         let flush = self.table.remove(keys);
-        self.save(flush, step);
+        self.save(flush, None, step);
     }
 
-    /// Queues the commit of a flush that has no outputs.
-    pub(super) fn save(&self, flush: Flush, step: &mut Step) {
+    /// Queues the commit of a flush that has no outputs, with the revision of its groups.
+    pub(super) fn save(&self, flush: Flush, revision: Option<RevisionTag>, step: &mut Step) {
         if !flush.state.is_empty() {
             let checkpoint = Checkpoint {
-                appends: vec![self.journal.stage(flush.number, flush.state)],
+                appends: vec![self.journal.stage(flush.number, flush.state, revision)],
                 ..Checkpoint::default()
             };
             step.emit(Output::new(context_of(&self.tenant), []).with_checkpoint(checkpoint));
@@ -114,7 +126,9 @@ impl GroupStore {
         };
         let timing = component.current_timing();
         let consumers = component.outputs.metric_consumers();
-        let is_combined = consumers.find_combiner().is_some();
+        let revision = self.revisions.find(batch.revision, &component.revisions);
+        let is_combined = consumers.find_combiner().is_some()
+            || matches!(&revision, Some(GroupRevision::Loaded(it)) if it.metric_unit() != MetricUnit::Point);
 
         let (mut body, mut written) = (Vec::new(), Written::default());
         let mut checkpoint = Checkpoint::default();
@@ -127,7 +141,9 @@ impl GroupStore {
                 let (part, counts) = flush.output.take();
                 body.extend(part);
                 written += counts;
-                let append = self.journal.stage(flush.number, flush.state);
+                let append = self
+                    .journal
+                    .stage(flush.number, flush.state, Some(batch.revision));
                 checkpoint.appends.push(append);
             }
             if batch.keys.is_empty() || !is_combined {
@@ -135,14 +151,31 @@ impl GroupStore {
             }
         }
 
-        if !checkpoint.appends.is_empty() {
-            let context = BatchContext {
-                owned_since: batch.owned_since,
-                ..context_of(&self.tenant)
-            };
-            let payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
-            step.emit(Output::new(context, [payload]).with_checkpoint(checkpoint));
+        if checkpoint.appends.is_empty() {
+            return;
         }
+        if matches!(revision, Some(GroupRevision::Unloadable(_))) {
+            let (id, items) = (component.ctx.id(), written.items());
+            let effects = &mut checkpoint.effects;
+            effects.dropped(
+                id,
+                Signal::Metrics,
+                &self.tenant,
+                UNLOADABLE_REVISION,
+                items,
+            );
+        }
+        let revision = revision.and_then(GroupRevision::into_loaded);
+        let payload = revision
+            .is_some()
+            .then(|| PrometheusPayload::new(body.into(), written));
+        let context = BatchContext {
+            owned_since: batch.owned_since,
+            revision,
+            ..context_of(&self.tenant)
+        };
+        let output = Output::new(context, payload.map(Payload::Prometheus));
+        step.emit(output.with_checkpoint(checkpoint));
     }
 
     fn warn_about_layouts(&mut self, component: &Component, series: &str) {

@@ -4,12 +4,13 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
-use aggregate::{Arrival, GroupKey, SampleCounts, partition};
+use aggregate::{Arrival, SampleCounts, partition};
 use engine::{
-    batch::QueueKey,
+    batch::{QueueKey, Revision},
     graph::{ComponentError, ErrorContext},
     ledger::AGGREGATED,
     stateful::{FlushCause, Flushed, QueuedRecord, Shard, StatefulProcessor, Step},
@@ -22,6 +23,7 @@ use super::{
     Aggregator, Component, TICK,
     metrics::GaugeShare,
     placement::{Placement, ring_key},
+    revisions::GroupRevision,
     store::{GroupBatch, GroupStore},
 };
 
@@ -63,7 +65,7 @@ struct FlushPlan {
     now: i64,
     to_emit: VecDeque<GroupBatch>,
     /// The groups to save even if they emit nothing.
-    to_save: Option<Vec<GroupKey>>,
+    to_save: VecDeque<GroupBatch>,
 }
 
 /// The state of one tenant. It survives reloads.
@@ -77,6 +79,8 @@ pub(super) struct TenantWorker {
     plan: FlushPlan,
     next_tick: Instant,
     wake_time: WakeTime,
+    /// When an idle group stops needing its revision.
+    release_at: Option<Instant>,
     /// Whether the worker has skipped ticks, and has ingested nothing since.
     has_slept: bool,
     /// The estimated memory of the samples that have been ingested while outputs are refused.
@@ -107,6 +111,7 @@ impl StatefulProcessor for Aggregator {
             plan: FlushPlan::default(),
             next_tick: Instant::now(),
             wake_time: WakeTime::NextTick,
+            release_at: None,
             has_slept: false,
             blocked_bytes: 0,
             blocked_charge: component.ctx.state_charge(tenant),
@@ -125,12 +130,14 @@ impl StatefulProcessor for Aggregator {
     }
 
     fn begin_step(&self, worker: &mut TenantWorker, step: &mut Step) -> bool {
-        worker.has_slept |= self.next_deadline(worker) != Some(worker.next_tick);
-        worker.wake_time = WakeTime::NextTick;
+        if worker.release_at.is_some_and(|time| time <= Instant::now()) {
+            worker.release_revisions(&self.component, step);
+        }
         worker.store.refresh(self, step);
         let Some((placement, lease)) = self.placement() else {
             worker.store.receiving_since = clock::milliseconds();
             worker.next_tick = Instant::now() + FAST_TICK;
+            worker.wake();
             return false;
         };
         step.hold(lease);
@@ -151,7 +158,10 @@ impl StatefulProcessor for Aggregator {
             worker.store.receiving_since = clock::milliseconds();
         }
         for shard in step.outbox().take_outdated(ring) {
-            worker.route(self, shard.sequence, &shard.body, step);
+            let revision = shard
+                .revision
+                .unwrap_or_else(|| self.component.revisions.current());
+            worker.route(self, shard.sequence, &shard.body, &revision, step);
         }
         true
     }
@@ -168,6 +178,7 @@ impl StatefulProcessor for Aggregator {
         record: QueuedRecord,
         step: &mut Step,
     ) -> Result<(), ComponentError> {
+        worker.wake();
         let store = &mut worker.store;
         // It may have missed a pause of the cluster, so it starts as a new worker does.
         if std::mem::take(&mut worker.has_slept) && self.component.transfer.is_some() {
@@ -196,16 +207,17 @@ impl StatefulProcessor for Aggregator {
             counts: SampleCounts::default(),
         };
         worker.unacked.insert(sequence, unacked);
-        worker.route(self, sequence, &record.body, step);
+        worker.route(self, sequence, &record.body, &record.revision, step);
         Ok(())
     }
 
     fn next_deadline(&self, worker: &TenantWorker) -> Option<Instant> {
-        match worker.wake_time {
+        let tick = match worker.wake_time {
             WakeTime::NextTick => Some(worker.next_tick),
             WakeTime::At(time) => Some(time.max(worker.next_tick)),
             WakeTime::Never => None,
-        }
+        };
+        tick.into_iter().chain(worker.release_at).min()
     }
 
     fn flush(
@@ -214,10 +226,15 @@ impl StatefulProcessor for Aggregator {
         cause: FlushCause,
         step: &mut Step,
     ) -> Result<Flushed, ComponentError> {
+        worker.wake();
         worker.store.journal.index_committed()?;
         match cause {
             FlushCause::Deadline | FlushCause::Drain => worker.plan_tick(self, step),
-            FlushCause::Stop => worker.plan_stop(self, step),
+            FlushCause::Stop => {
+                worker.plan_stop(self, step);
+                // It may have queued a removal, which must be durable before the journal shrinks.
+                return Ok(Flushed::Part);
+            }
             FlushCause::Continued => {}
         }
         if worker.flush_part(&self.component, step) {
@@ -228,8 +245,10 @@ impl StatefulProcessor for Aggregator {
         worker.input_series.set(table.input_count());
         worker.output_series.set(table.output_count());
         worker.acknowledge(step);
+        worker.release_revisions(&self.component, step);
         if step.outbox().is_empty() && step.is_caught_up() {
             worker.wake_time = worker.plan_wake(&self.component);
+            worker.has_slept |= !matches!(worker.wake_time, WakeTime::NextTick);
         }
         Ok(Flushed::All)
     }
@@ -240,6 +259,28 @@ impl StatefulProcessor for Aggregator {
 }
 
 impl TenantWorker {
+    /// Resumes the ticks, after a change that may have made a group due.
+    pub(super) fn wake(&mut self) {
+        self.wake_time = WakeTime::NextTick;
+    }
+
+    fn release_revisions(&mut self, component: &Component, step: &Step) {
+        let now = self.ingested_until(step);
+        let store = &mut self.store;
+        let next = store
+            .revisions
+            .release(&store.table, &component.timing, now);
+        self.release_at = next.map(|time| Instant::now() + time_between(now, time));
+    }
+
+    fn ingested_until(&self, step: &Step) -> i64 {
+        if step.is_caught_up() {
+            clock::milliseconds()
+        } else {
+            self.replay_time.min(clock::milliseconds())
+        }
+    }
+
     /// Reading continues for a while if outputs are refused. Otherwise entries for other owners would
     /// be late, and so would this node's own after it has withdrawn.
     fn can_ingest(&mut self) -> bool {
@@ -249,17 +290,24 @@ impl TenantWorker {
         has_memory && self.blocked_bytes < BLOCKED_BYTES_MAX
     }
 
-    fn route(&mut self, aggregator: &Aggregator, sequence: u64, entries: &[u8], step: &mut Step) {
+    fn route(
+        &mut self,
+        aggregator: &Aggregator,
+        sequence: u64,
+        entries: &[u8],
+        revision: &Arc<Revision>,
+        step: &mut Step,
+    ) {
         let placement = self.placement.clone().unwrap_or_default();
         let Some((me, ring)) = placement.shared_ring() else {
-            return self.aggregate(aggregator, sequence, entries, step);
+            return self.aggregate(aggregator, sequence, entries, revision, step);
         };
 
         let owner_of = |group| ring.owner_index(ring_key(group)).unwrap_or_default();
         for (owner, entries) in partition(entries, &owner_of) {
             let member = &ring.members()[owner];
             if member == me {
-                self.aggregate(aggregator, sequence, &entries.body, step);
+                self.aggregate(aggregator, sequence, &entries.body, revision, step);
             } else {
                 let shard = Shard {
                     sequence,
@@ -267,14 +315,21 @@ impl TenantWorker {
                     items: entries.items,
                     body: entries.body.into(),
                     queued_at: Instant::now(),
-                    revision: None,
+                    revision: Some(revision.clone()),
                 };
                 step.outbox().push(member, shard);
             }
         }
     }
 
-    fn aggregate(&mut self, aggregator: &Aggregator, sequence: u64, entries: &[u8], step: &Step) {
+    fn aggregate(
+        &mut self,
+        aggregator: &Aggregator,
+        sequence: u64,
+        entries: &[u8],
+        revision: &Arc<Revision>,
+        step: &Step,
+    ) {
         let Aggregator {
             component,
             continuity,
@@ -293,6 +348,10 @@ impl TenantWorker {
         let arrival = Arrival {
             time,
             sequence,
+            revision: store
+                .revisions
+                .hold(GroupRevision::Loaded(revision.clone())),
+            current_revision: component.revisions.current().id().to_bytes(),
             tracked_since: &tracked_since,
         };
         let counts = store.table.ingest(entries, &arrival, &component.timing);
@@ -313,39 +372,92 @@ impl TenantWorker {
         self.next_tick = Instant::now() + if is_draining { FAST_TICK } else { TICK };
 
         let placement = self.placement.clone().unwrap_or_default();
-        aggregator.record_aggregation(&placement);
-        let table = &self.store.table;
-        let owned = placement.batch_owned(services.cluster(), table.keys());
-        let batch = |(owned_since, keys)| GroupBatch { owned_since, keys };
+        let saves_all = is_draining || self.holds_too_much_input(component);
         self.plan = FlushPlan {
-            now: if step.is_caught_up() {
-                clock::milliseconds()
+            now: self.ingested_until(step),
+            to_emit: self.batch_owned(aggregator, &placement),
+            to_save: if saves_all {
+                self.batch_all()
             } else {
-                self.replay_time.min(clock::milliseconds())
+                VecDeque::new()
             },
-            to_emit: owned.into_iter().map(batch).collect(),
-            to_save: (is_draining || self.holds_too_much_input(component)).then(|| table.keys()),
         };
     }
 
+    /// A removed component gets no more input, so it closes its windows at once.
     fn plan_stop(&mut self, aggregator: &Aggregator, step: &mut Step) {
         self.store.refresh(aggregator, step);
         self.plan = FlushPlan {
-            to_save: Some(self.store.table.keys()),
+            to_save: self.batch_all(),
             ..FlushPlan::default()
         };
+        if aggregator.component.is_removed()
+            && step.is_caught_up()
+            && let Some((placement, lease)) = aggregator.placement()
+        {
+            step.hold(lease);
+            let timing = &aggregator.component.timing;
+            self.plan.now = clock::milliseconds() + timing.interval + timing.delay + 1;
+            self.plan.to_emit = self.batch_owned(aggregator, &placement);
+        }
+    }
+
+    /// Prepares this node's groups to emit.
+    fn batch_owned(
+        &mut self,
+        aggregator: &Aggregator,
+        placement: &Placement,
+    ) -> VecDeque<GroupBatch> {
+        let component = &aggregator.component;
+        aggregator.record_aggregation(placement);
+        let mut changes = component.state.census.changes();
+        if component.is_removed() {
+            Arc::make_mut(&mut changes).is_component_removed = true;
+        }
+        let table = &mut self.store.table;
+        table.observe_rules(changes);
+
+        let cluster = component.ctx.services().cluster();
+        let mut batches = VecDeque::new();
+        for (revision, keys) in table.keys_by_revision() {
+            for (owned_since, keys) in placement.batch_owned(cluster, keys) {
+                batches.push_back(GroupBatch {
+                    owned_since,
+                    revision,
+                    keys,
+                });
+            }
+        }
+        if batches.is_empty() {
+            // Otherwise a flush does this.
+            table.update_charge();
+        }
+        batches
+    }
+
+    fn batch_all(&self) -> VecDeque<GroupBatch> {
+        let batch = |(revision, keys)| GroupBatch {
+            owned_since: 0,
+            revision,
+            keys,
+        };
+        let by_revision = self.store.table.keys_by_revision();
+        by_revision.into_iter().map(batch).collect()
     }
 
     /// Queues the next commit of the plan. Returns false if all are durable.
     fn flush_part(&mut self, component: &Component, step: &mut Step) -> bool {
         let (store, plan) = (&mut self.store, &mut self.plan);
+        let is_finished = |batch: &mut GroupBatch| batch.keys.is_empty();
         if let Some(batch) = plan.to_emit.front_mut() {
             store.emit(component, batch, plan.now, step);
-            plan.to_emit.pop_front_if(|batch| batch.keys.is_empty());
-        } else if let Some(keys) = &mut plan.to_save {
-            let flush = store.table.checkpoint(keys, clock::milliseconds());
-            store.save(flush, step);
-            plan.to_save.take_if(|keys| keys.is_empty());
+            plan.to_emit.pop_front_if(is_finished);
+        } else if let Some(batch) = plan.to_save.front_mut() {
+            let flush = store
+                .table
+                .checkpoint(&mut batch.keys, clock::milliseconds());
+            store.save(flush, Some(batch.revision), step);
+            plan.to_save.pop_front_if(is_finished);
         } else {
             return false;
         }
@@ -361,8 +473,7 @@ impl TenantWorker {
         }
         due.or_else(|| table.expires_at(&component.current_timing()))
             .map_or(WakeTime::Never, |time| {
-                let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
-                WakeTime::At(Instant::now() + Duration::from_millis(wait))
+                WakeTime::At(Instant::now() + time_between(clock::milliseconds(), time))
             })
     }
 
@@ -388,4 +499,8 @@ impl TenantWorker {
             step.ack(wal::Position::from_sequence(sequence), 0, &outcomes);
         }
     }
+}
+
+fn time_between(now: i64, later: i64) -> Duration {
+    Duration::from_millis((later - now).max(0).unsigned_abs())
 }
