@@ -66,7 +66,7 @@ pub(crate) use routing::KeyAnnouncement;
 pub use routing::WantedKey;
 pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
-pub use service::{Json, PeerService, RequestMemory, ServiceRequest, ServiceResponse};
+pub use service::{Json, PeerService, RequestMemory, ServiceRequest, ServiceResult};
 pub use stand_in::TargetKeys;
 pub use status::{ClusterStatus, PeerStatus};
 pub use transfer::{KeyedState, StateChunk, StateExport, StateTransfer, TransferError};

@@ -4,6 +4,7 @@ use std::{fmt::Display, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
 use super::{
     ClusterNode, HandlerGuard, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest,
@@ -14,6 +15,9 @@ use crate::batch::{MemoryReservation, Refusal, Signal};
 /// The memory that is reserved for a request until this is dropped.
 pub type RequestMemory = Option<Arc<MemoryReservation>>;
 
+/// The response to a call, or a refusal, which the caller receives unchanged.
+pub type ServiceResult<S> = Result<<S as PeerService>::Response, Refusal>;
+
 /// A call between nodes, implemented by its handler. Other versions depend on its bytes.
 pub trait PeerService: Send + Sync + 'static {
     /// The address, followed by the component's ID if the service belongs to one.
@@ -22,15 +26,15 @@ pub trait PeerService: Send + Sync + 'static {
     const WIRE_SIGNAL: Signal = Signal::Logs;
     /// The argument of a call.
     type Request: ServiceRequest;
-    /// The result of a call.
-    type Response: ServiceResponse;
+    /// A string is sent as it is, `()` and `None` as nothing, and anything else as JSON.
+    type Response: Serialize + DeserializeOwned + Send;
 
-    /// Handles a call from another member, which receives a refusal unchanged.
+    /// Handles a call from another member.
     fn respond(
         &self,
         request: Self::Request,
         memory: RequestMemory,
-    ) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
+    ) -> impl Future<Output = ServiceResult<Self>> + Send;
 }
 
 /// The encoding of a [`PeerService::Request`].
@@ -42,15 +46,7 @@ pub trait ServiceRequest: Send + Sized {
     fn read(wire: PeerRequest) -> Result<Self, impl Display>;
 }
 
-/// The encoding of a [`PeerService::Response`] as a string. An empty one means no response.
-pub trait ServiceResponse: Send + Sized {
-    /// Encodes the response.
-    fn write(self) -> String;
-    /// Returns `None` if the response is malformed.
-    fn read(text: String) -> Option<Self>;
-}
-
-/// A request or response that is sent as JSON.
+/// A request that is sent as JSON.
 #[derive(Debug)]
 pub struct Json<T>(pub T);
 
@@ -71,49 +67,6 @@ impl<T: Serialize + DeserializeOwned + Send> ServiceRequest for Json<T> {
 
     fn read(wire: PeerRequest) -> Result<Self, impl Display> {
         serde_json::from_slice(&wire.body).map(Self)
-    }
-}
-
-impl<T: Serialize + DeserializeOwned + Send> ServiceResponse for Json<T> {
-    fn write(self) -> String {
-        serde_json::to_string(&self.0).unwrap_or_default()
-    }
-
-    fn read(text: String) -> Option<Self> {
-        serde_json::from_str(&text).ok().map(Self)
-    }
-}
-
-impl ServiceResponse for String {
-    fn write(self) -> String {
-        self
-    }
-
-    fn read(text: String) -> Option<Self> {
-        Some(text)
-    }
-}
-
-impl<T: ServiceResponse> ServiceResponse for Option<T> {
-    fn write(self) -> String {
-        self.map(T::write).unwrap_or_default()
-    }
-
-    fn read(text: String) -> Option<Self> {
-        if text.is_empty() {
-            return Some(None);
-        }
-        T::read(text).map(Some)
-    }
-}
-
-impl ServiceResponse for () {
-    fn write(self) -> String {
-        String::new()
-    }
-
-    fn read(_: String) -> Option<Self> {
-        Some(())
     }
 }
 
@@ -147,8 +100,11 @@ pub(super) fn encode_call<S: PeerService>(component: &str, request: S::Request) 
 }
 
 pub(super) fn decode_response<S: PeerService>(ack: PeerAck) -> Result<S::Response, PeerError> {
-    let response = S::Response::read(ack.message.unwrap_or_default());
-    response.ok_or_else(|| PeerError::Unreachable("the member sent an invalid response".to_owned()))
+    let text = ack.message.unwrap_or_default();
+    let json = if text.is_empty() { "null" } else { &text };
+    serde_json::from_value(Value::String(text.clone()))
+        .or_else(|_| serde_json::from_str(json))
+        .map_err(|error| PeerError::Unreachable(format!("invalid response: {error}")))
 }
 
 pub(super) struct ServiceHandler<S>(pub(super) Arc<S>);
@@ -157,8 +113,11 @@ impl<S: PeerService> PeerHandler for ServiceHandler<S> {
     fn handle(&self, wire: PeerRequest, memory: RequestMemory) -> PeerFuture<'_> {
         let request = S::Request::read(wire).map_err(|error| decode_refusal(error.to_string()));
         Box::pin(async move {
-            let text = self.0.respond(request?, memory).await?.write();
-            let message = (!text.is_empty()).then_some(text);
+            let message = match serde_json::to_value(self.0.respond(request?, memory).await?) {
+                Ok(Value::Null) | Err(_) => None,
+                Ok(Value::String(text)) => Some(text),
+                Ok(json) => Some(json.to_string()),
+            };
             Ok(PeerAck {
                 rejected: 0,
                 message,

@@ -7,10 +7,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use engine::{
-    batch::Refusal,
-    cluster::{ClusterNode, Json, PeerService, RequestMemory},
-};
+use engine::cluster::{ClusterNode, Json, PeerService, RequestMemory, ServiceResult};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -180,24 +177,20 @@ pub(super) struct InventoryService(pub(super) Arc<FleetState>);
 impl PeerService for InventoryService {
     const NAME: &'static str = "";
     type Request = Json<EdgeKey>;
-    type Response = Json<InventoryPage>;
+    type Response = InventoryPage;
 
-    async fn respond(
-        &self,
-        first: Self::Request,
-        _: RequestMemory,
-    ) -> Result<Self::Response, Refusal> {
+    async fn respond(&self, first: Self::Request, _: RequestMemory) -> ServiceResult<Self> {
         let inventory = self.0.inventory.lock();
         let mut rest = inventory
             .edges
             .range(first.0..)
             .map(|(key, record)| (key.clone(), record.clone()));
-        Ok(Json(InventoryPage {
+        Ok(InventoryPage {
             edges: rest.by_ref().take(PAGE_EDGES).collect(),
             next: rest.next().map(|(key, _)| key),
             start_time: inventory.start_time,
             truncated_groups: inventory.truncated_groups.clone(),
-        }))
+        })
     }
 }
 
@@ -211,7 +204,7 @@ async fn merge_peer(
     let mut next = Some(EdgeKey::default());
     while let Some(first) = next {
         let call = cluster.call::<InventoryService>(peer, component, Json(first));
-        let Json(page) = call.await.ok()?;
+        let page = call.await.ok()?;
 
         let mut merged = merged.lock();
         merged.start_time = merged.start_time.max(page.start_time);

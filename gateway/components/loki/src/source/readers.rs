@@ -223,11 +223,10 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
 
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let handlers = clustering.map(|_| {
+            let cluster = services.cluster();
             [
-                services.cluster().serve(ctx.id(), state.handoffs.clone()),
-                services
-                    .cluster()
-                    .serve(ctx.id(), state.checkpoints.clone()),
+                cluster.serve(ctx.id(), state.handoffs.clone()),
+                cluster.serve(ctx.id(), state.checkpoints.clone()),
             ]
         });
 

@@ -18,20 +18,53 @@ impl PeerService for Reverse {
     const NAME: &'static str = "reverse of ";
     const WIRE_SIGNAL: Signal = Signal::Metrics;
     type Request = Json<Vec<u8>>;
-    type Response = Json<Vec<u8>>;
+    type Response = Vec<u8>;
 
-    async fn respond(
-        &self,
-        list: Self::Request,
-        _: RequestMemory,
-    ) -> Result<Self::Response, Refusal> {
-        Ok(Json(list.0.into_iter().rev().collect()))
+    async fn respond(&self, list: Self::Request, _: RequestMemory) -> ServiceResult<Self> {
+        Ok(list.0.into_iter().rev().collect())
     }
 }
 
 fn call_bytes<S: PeerService>(component: &str, request: S::Request) -> Bytes {
     let parts = encode_requests(vec![encode_call::<S>(component, request)]);
     parts.concat().into()
+}
+
+fn ack_with(message: &str) -> PeerAck {
+    PeerAck {
+        rejected: 0,
+        message: Some(message.to_owned()),
+    }
+}
+
+/// Responds with a fixed value.
+struct Constant<T>(T);
+
+impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> PeerService for Constant<T> {
+    const NAME: &'static str = "a";
+    type Request = Bytes;
+    type Response = T;
+
+    async fn respond(&self, _: Bytes, _: RequestMemory) -> ServiceResult<Self> {
+        Ok(self.0.clone())
+    }
+}
+
+#[tokio::test]
+async fn strings_and_empty_responses_are_not_json() {
+    let call = b"\x0a\x09\x0a\x01a\x12\x04logs";
+    assert_eq!(
+        handle(Constant(()), call).await.unwrap(),
+        PeerAck::default()
+    );
+    decode_response::<Constant<()>>(PeerAck::default()).unwrap();
+    for text in ["exporting", "null", "\"quoted\"", "{}"] {
+        let ack = handle(Constant(text.to_owned()), call).await.unwrap();
+        assert_eq!(ack, ack_with(text));
+        assert_eq!(decode_response::<Constant<String>>(ack).unwrap(), text);
+    }
+    let empty = decode_response::<Constant<String>>(PeerAck::default());
+    assert_eq!(empty.unwrap(), "");
 }
 
 async fn handle<S: PeerService>(service: S, call: &'static [u8]) -> Result<PeerAck, Refusal> {
@@ -51,7 +84,7 @@ async fn json_call_keeps_its_bytes() {
         shard_codec: None,
     });
     assert_eq!(response, b"\x0a\x07\x12\x05[2,1]\x18\x01"[..]);
-    assert_eq!(decode_response::<Reverse>(ack).unwrap().0, [2, 1]);
+    assert_eq!(decode_response::<Reverse>(ack).unwrap(), [2, 1]);
 }
 
 #[tokio::test]
@@ -67,6 +100,12 @@ fn queue_handoff_keeps_its_bytes() {
     let call = call_bytes::<HandoffInbox>("", Bytes::from_static(b"chunk"));
     let expected = b"\x0a\x1c\x0a\x0dqueue-handoff\x12\x04logs\x2a\x05chunk";
     assert_eq!(call, expected[..]);
+
+    let stored = decode_response::<HandoffInbox>(PeerAck::default());
+    assert_eq!(stored.unwrap(), None);
+    let json = r#"{"hasSameAddress":true,"spareBytes":5}"#;
+    let offer = decode_response::<HandoffInbox>(ack_with(json)).unwrap();
+    assert_eq!(serde_json::to_value(offer).unwrap().to_string(), json);
 }
 
 #[tokio::test]
@@ -80,13 +119,13 @@ async fn target_query_keeps_its_bytes() {
 
 #[test]
 fn state_transfer_keeps_its_bytes() {
-    let poll = call_bytes::<TransferHandler>("a", TransferRequest::poll(7));
+    let poll = call_bytes::<TransferHandler>("a", TransferRequest::new(7, None));
     let expected = b"\x0a\x1d\x0a\x0astate of a\x12\x04logs\x39\x07\0\0\0\0\0\0\0\x2a\x00";
     assert_eq!(poll, expected[..]);
 
     let mut chunk = StateChunk::new(Tenant::new("t").unwrap(), Bytes::from_static(b"s"));
     chunk.metadata = RequestMetadata::new([("k".to_owned(), "v".to_owned())]);
-    let mut request = TransferRequest::chunk(7, chunk);
+    let mut request = TransferRequest::new(7, Some(chunk));
     request.chunk_id = Some(9);
     let expected = b"\x0a\x37\x0a\x0astate of a\x12\x07metrics\x1a\x01t\x22\x06\x0a\x01k\x12\x01v\
                      \x39\x07\0\0\0\0\0\0\0\x2a\x0c\x09\x09\0\0\0\0\0\0\0\x12\x01s";

@@ -12,9 +12,8 @@ use ring::{KeyChecksum, Ring, RingKey};
 use tokio::{sync::watch, time::Instant};
 use xxhash_rust::xxh64::xxh64;
 
-use crate::{
-    batch::Refusal,
-    cluster::{Json, PeerLink, PeerRequest, PeerService, RequestMemory, ServiceRequest, service},
+use crate::cluster::{
+    PeerLink, PeerRequest, PeerService, RequestMemory, ServiceRequest, ServiceResult, service,
 };
 
 /// How long a target that service discovery has removed is reported as present. A member whose
@@ -158,13 +157,9 @@ impl LocalTargets {
 impl PeerService for LocalTargets {
     const NAME: &'static str = "check scrape targets";
     type Request = TargetQuery;
-    type Response = Json<BTreeMap<String, Vec<usize>>>;
+    type Response = BTreeMap<String, Vec<usize>>;
 
-    async fn respond(
-        &self,
-        query: TargetQuery,
-        _: RequestMemory,
-    ) -> Result<Self::Response, Refusal> {
+    async fn respond(&self, query: TargetQuery, _: RequestMemory) -> ServiceResult<Self> {
         let now = Instant::now();
         {
             let mut claimed = self.claimed_elsewhere.lock();
@@ -179,7 +174,7 @@ impl PeerService for LocalTargets {
                 .filter(|index| targets.has(RingKey::from_hash(query.keys[*index])));
             (id.clone(), indices.collect())
         });
-        Ok(Json(present.collect()))
+        Ok(present.collect())
     }
 }
 
@@ -221,8 +216,7 @@ pub(super) async fn query_member(
         };
         let request = service::encode_call::<LocalTargets>("", query);
         let ack = link.send(member, request).await.ok()?;
-        let Json(response) = service::decode_response::<LocalTargets>(ack).ok()?;
-        for (component, indices) in response {
+        for (component, indices) in service::decode_response::<LocalTargets>(ack).ok()? {
             let found = indices.into_iter().filter_map(|index| keys.get(index));
             present.entry(component).or_default().extend(found);
         }

@@ -221,7 +221,7 @@ impl ComponentTransfer {
                 return;
             }
 
-            let (cluster, poll) = (&self.cluster, TransferRequest::poll(ring));
+            let (cluster, poll) = (&self.cluster, TransferRequest::new(ring, None));
             let poll = cluster.call::<TransferHandler>(member, &self.component, poll);
             match timeout(UNREACHABLE_TIMEOUT, poll).await {
                 Ok(Ok(status)) if status == EXPORTING => last_response = Instant::now(),

@@ -70,7 +70,7 @@ impl StateExport {
     pub async fn send(&self, member: &str, chunk: StateChunk) -> Result<(), TransferError> {
         let transfer = &self.transfer;
         let bytes = chunk.body.len() as u64;
-        let request = TransferRequest::chunk(self.owners.fingerprint(), chunk);
+        let request = TransferRequest::new(self.owners.fingerprint(), Some(chunk));
         let deadline = Instant::now() + SEND_TIMEOUT;
 
         loop {
@@ -82,10 +82,8 @@ impl StateExport {
             }
 
             let (cluster, id) = (&transfer.cluster, &transfer.component);
-            match cluster
-                .call::<TransferHandler>(member, id, request.clone())
-                .await
-            {
+            let call = cluster.call::<TransferHandler>(member, id, request.clone());
+            match call.await {
                 Ok(_) => {
                     transfer.sent_bytes.inc_by(bytes);
                     return Ok(());

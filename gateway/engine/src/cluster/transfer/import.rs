@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     batch::Refusal,
-    cluster::{PeerService, RequestMemory},
+    cluster::{PeerService, RequestMemory, ServiceResult},
 };
 
 /// The number of chunks whose retries are recognised. A sender retries for a few seconds.
@@ -92,11 +92,7 @@ impl PeerService for TransferHandler {
     type Request = TransferRequest;
     type Response = String;
 
-    async fn respond(
-        &self,
-        call: TransferRequest,
-        memory: RequestMemory,
-    ) -> Result<String, Refusal> {
+    async fn respond(&self, call: TransferRequest, memory: RequestMemory) -> ServiceResult<Self> {
         let transfer = self.0.upgrade().ok_or_else(not_running)?;
         let Some(chunk_id) = call.chunk_id else {
             let is_finished = transfer.has_exported(call.ring);

@@ -32,19 +32,12 @@ struct TransferBody {
 }
 
 impl TransferRequest {
-    pub(in crate::cluster) fn chunk(ring: u64, chunk: StateChunk) -> Self {
-        let (ring, chunk_id) = (Some(ring), Some(rand::random()));
+    /// A poll has no chunk.
+    pub(in crate::cluster) fn new(ring: u64, chunk: Option<StateChunk>) -> Self {
         Self {
-            ring,
-            chunk_id,
-            chunk,
-        }
-    }
-
-    pub(in crate::cluster) fn poll(ring: u64) -> Self {
-        Self {
-            chunk_id: None,
-            ..Self::chunk(ring, StateChunk::new(Tenant::default(), Bytes::new()))
+            ring: Some(ring),
+            chunk_id: chunk.is_some().then(rand::random),
+            chunk: chunk.unwrap_or_else(|| StateChunk::new(Tenant::default(), Bytes::new())),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     batch::{QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
-    cluster::{HandlerGuard, Json, PeerService, RequestMemory},
+    cluster::{HandlerGuard, PeerService, RequestMemory},
     delivery::{DeadLetters, QueuedAccounts},
     graph::QueueRevisions,
     services::{AddressDifference, Services},
@@ -401,10 +401,10 @@ fn reserve_capacity(
 impl PeerService for HandoffInbox {
     const NAME: &'static str = "queue-handoff";
     type Request = Bytes;
-    type Response = Option<Json<OfferResponse>>;
+    type Response = Option<OfferResponse>;
 
     async fn respond(&self, chunk: Bytes, _: RequestMemory) -> Result<Self::Response, Refusal> {
-        let response = self.receive(chunk).await.map(|offer| offer.map(Json));
+        let response = self.receive(chunk).await;
         response.map_err(|error| Refusal::unavailable("handoff", error.to_string()))
     }
 }

@@ -42,9 +42,6 @@ impl HandoffTarget for ClusterNode {
         node: &'a str,
         chunk: Bytes,
     ) -> BoxFuture<'a, Result<Option<OfferResponse>, PeerError>> {
-        Box::pin(async move {
-            let response = self.call::<HandoffInbox>(node, "", chunk).await?;
-            Ok(response.map(|offer| offer.0))
-        })
+        Box::pin(self.call::<HandoffInbox>(node, "", chunk))
     }
 }

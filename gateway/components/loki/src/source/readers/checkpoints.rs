@@ -3,10 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
-use engine::{
-    batch::Refusal,
-    cluster::{ClusterNode, PeerService, RequestMemory},
-};
+use engine::cluster::{ClusterNode, PeerService, RequestMemory, ServiceResult};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -32,7 +29,7 @@ impl<const N: usize> PeerService for PeerCheckpoints<N> {
     type Request = Bytes;
     type Response = ();
 
-    async fn respond(&self, positions: Bytes, _: RequestMemory) -> Result<(), Refusal> {
+    async fn respond(&self, positions: Bytes, _: RequestMemory) -> ServiceResult<Self> {
         let entries = positions.chunks_exact((1 + N) * size_of::<u64>());
         self.0.lock().extend(entries.map(|mut entry| {
             let target = entry.get_u64();

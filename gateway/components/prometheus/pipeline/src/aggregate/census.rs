@@ -142,18 +142,18 @@ impl PeerService for RuleCensus {
     const NAME: &'static str = "rules of ";
     const WIRE_SIGNAL: Signal = Signal::Metrics;
     type Request = Json<RuleReport>;
-    type Response = Json<RuleIds>;
+    type Response = RuleIds;
 
     async fn respond(
         &self,
         Json(report): Json<RuleReport>,
         _: RequestMemory,
-    ) -> Result<Json<RuleIds>, Refusal> {
+    ) -> Result<RuleIds, Refusal> {
         let mut state = self.0.lock();
         let rules = MemberRules::Reported(report.rules);
         state.members.insert(report.member, rules);
         state.update(clock::milliseconds());
-        Ok(Json(state.own.clone()))
+        Ok(state.own.clone())
     }
 }
 
@@ -216,7 +216,7 @@ impl Aggregator {
 
         let call = cluster.call::<RuleCensus>(peer, ctx.id(), Json(report));
         match timeout(CALL_TIMEOUT, call).await.ok()? {
-            Ok(Json(rules)) => return Some(MemberRules::Reported(rules)),
+            Ok(rules) => return Some(MemberRules::Reported(rules)),
             Err(error) if lacks_handler(&error) => {}
             Err(_) => return None,
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{
     batch::{Refusal, Signal},
-    cluster::{ClusterStatus, Json, PeerService, RequestMemory},
+    cluster::{ClusterStatus, PeerService, RequestMemory},
     graph::Health,
 };
 use futures::future::join_all;
@@ -24,11 +24,11 @@ impl PeerService for Presence {
     const NAME: &'static str = "presence of ";
     const WIRE_SIGNAL: Signal = Signal::Metrics;
     type Request = Bytes;
-    type Response = Json<PresenceReport>;
+    type Response = PresenceReport;
 
     async fn respond(&self, member: Bytes, _: RequestMemory) -> Result<Self::Response, Refusal> {
         let member = String::from_utf8_lossy(&member);
-        Ok(Json(self.report_to(&member, self.now())))
+        Ok(self.report_to(&member, self.now()))
     }
 }
 
@@ -116,6 +116,6 @@ impl Aggregator {
         let ctx = &self.component.ctx;
         let cluster = ctx.services().cluster();
         let call = cluster.call::<Presence>(peer, ctx.id(), me.to_owned().into());
-        Some(timeout(REPORT_TIMEOUT, call).await.ok()?.ok()?.0)
+        timeout(REPORT_TIMEOUT, call).await.ok()?.ok()
     }
 }
