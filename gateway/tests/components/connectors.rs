@@ -39,9 +39,10 @@ async fn receive_metrics(State(counts): State<Counts>, body: Bytes) {
     }
 }
 
-fn encode_spans(count: usize) -> String {
+/// Equal requests would be retries, so each has its own trace.
+fn encode_spans(kill: u32, request: usize, count: usize) -> String {
     let span = json!({
-        "traceId": "0123456789abcdef0123456789abcdef", "spanId": "0123456789abcdef", "name": "GET /",
+        "traceId": format!("{kill:016x}{request:016x}"), "spanId": "0123456789abcdef", "name": "GET /",
         "kind": 2, "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000000100000000",
     });
     let name = json!({ "key": "service.name", "value": { "stringValue": "shop" } });
@@ -90,13 +91,14 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     for kill in 0..KILLS {
         let mut gateway = start().await.unwrap();
         let sending = async {
-            for count in (1..).map(|number| 1 + number % 7) {
+            for request in 1.. {
+                let count = 1 + request % 7;
                 let sent = test_support::http_request(
                     &receiver,
                     Method::POST,
                     "/v1/traces",
                     &json,
-                    encode_spans(count),
+                    encode_spans(kill, request, count),
                 );
                 match sent.await {
                     Ok((200, _)) => acknowledged.set(acknowledged.get() + count),

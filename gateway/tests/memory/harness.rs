@@ -133,6 +133,8 @@ pub(crate) async fn start_with_flags(
         .replace("BACKEND", &start_backend().await);
     let budget = format!("--memory.budget={budget_mib}MiB");
     let mut flags = vec![&*budget, "--stability.level=experimental"];
+    // The same body is sent many times, and each copy must use memory.
+    flags.push("--storage.deduplication-window=0s");
     flags.extend_from_slice(more_flags);
     let mut environment = vec![("TOKIO_WORKER_THREADS", "2")];
     environment.extend_from_slice(variables);
