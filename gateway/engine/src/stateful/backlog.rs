@@ -481,16 +481,6 @@ impl InputBacklog {
         self.queues.lock().keys().cloned().collect()
     }
 
-    /// The open queues, each with the position after its last record.
-    pub fn ends(&self) -> Vec<(wal::Queue, wal::Position)> {
-        let queues: Vec<_> = self.queues.lock().values().cloned().collect();
-        let with_end = |queue: wal::Queue| {
-            let end = queue.end();
-            (queue, end)
-        };
-        queues.into_iter().map(with_end).collect()
-    }
-
     /// Whether this signal and tenant have pending records, including those from before a restart.
     pub fn has_pending(&self, signal: Signal, tenant: &Tenant) -> bool {
         let key = QueueKey {
