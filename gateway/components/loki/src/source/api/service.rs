@@ -86,7 +86,7 @@ impl HttpRequestHandler for PushService {
         if head.method != Method::POST {
             return response::only_post();
         }
-        match self.ingest(format, head, body).await {
+        match Box::pin(self.ingest(format, head, body)).await {
             Ok(AcceptedBatch { message: None, .. }) => {
                 let mut response = Response::new(Full::default());
                 *response.status_mut() = StatusCode::NO_CONTENT;
