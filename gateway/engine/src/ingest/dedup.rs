@@ -46,6 +46,9 @@ pub(super) fn has_dated_deltas(body: &[u8]) -> bool {
 
 /// Like [`request_key`], but reduces an OTLP body with a fast hash first. The tenant still enters
 /// the cryptographic hash, so a constructed collision affects no other tenant.
+///
+/// The key of metrics also covers the client's address. Replicas that align their timestamps can
+/// send equal deltas, which `k8sattributes` later distinguishes by that address. Spans have IDs.
 pub(super) fn fast_request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
     hash_request(component, batch, true)
 }
@@ -57,7 +60,7 @@ pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::Request
 
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
-fn hash_request(component: &str, batch: &Batch, reduces_body: bool) -> Option<wal::RequestKey> {
+fn hash_request(component: &str, batch: &Batch, is_default: bool) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
@@ -91,8 +94,13 @@ fn hash_request(component: &str, batch: &Batch, reduces_body: bool) -> Option<wa
                 None => (otlp.frame().codec, otlp.frame().bytes.clone()),
             };
             add(codec.as_str().as_bytes());
-            if reduces_body {
+            if is_default {
                 add(&xxh3_128(&body).to_le_bytes());
+                if otlp.signal() == protos::Signal::Metrics
+                    && let Some(client) = batch.context.client
+                {
+                    add(client.to_string().as_bytes());
+                }
             } else {
                 add(&body);
             }
@@ -174,6 +182,18 @@ mod tests {
         assert_ne!(key(Some(2), "t", "h", "body"), first);
         assert_ne!(key(Some(1), "u", "h", "body"), first);
         assert_ne!(key(Some(1), "t", "h", "shard"), first);
+    }
+
+    #[test]
+    fn equal_deltas_of_two_clients_are_not_duplicates_by_default() {
+        let key = |signal, host: u8| {
+            let mut batch = otlp_batch(signal, "t", "h", "body");
+            batch.context.client = Some([10, 0, 0, host].into());
+            fast_request_key("a", &batch)
+        };
+        assert_eq!(key(Signal::Metrics, 1), key(Signal::Metrics, 1));
+        assert_ne!(key(Signal::Metrics, 1), key(Signal::Metrics, 2));
+        assert_eq!(key(Signal::Traces, 1), key(Signal::Traces, 2));
     }
 
     #[test]
