@@ -14,7 +14,7 @@ use super::{
     instance_links::{InstanceLinks, OutputRecorder},
     port::INPUT_TYPES,
 };
-use crate::{batch::Consumer, discovery::Target, net::ListenAddress};
+use crate::{batch::Consumer, discovery::Target, net::ListenAddress, stateful::ReadProgress};
 
 /// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,8 +81,12 @@ pub struct Definition {
     pub(super) reader: Option<ReaderKind>,
     /// Set if it is stateful.
     pub(super) declared_role: Option<DataRole>,
+    /// See [`Definition::with_progress`].
+    pub(crate) read_progress: Option<ReadProgress>,
     /// See [`Definition::with_orphan`].
     pub(super) orphan: Option<&'static Self>,
+    /// See [`Definition::finishing_after_removal`].
+    pub(super) finishes_after_removal: bool,
 }
 
 /// Defines a generally available component.
@@ -115,7 +119,9 @@ impl Definition {
             input_signals: C::INPUT_SIGNALS,
             reader: None,
             declared_role: None,
+            read_progress: None,
             orphan: None,
+            finishes_after_removal: false,
         }
     }
 
@@ -151,6 +157,16 @@ impl Definition {
     pub const fn with_profiles(self) -> Self {
         Self {
             accepts_profiles: true,
+            ..self
+        }
+    }
+
+    /// Marks a component that finishes items before it acknowledges their records. The adoption of
+    /// its WAL omits those items.
+    #[must_use]
+    pub const fn with_progress(self, read: ReadProgress) -> Self {
+        Self {
+            read_progress: Some(read),
             ..self
         }
     }
@@ -206,6 +222,16 @@ impl Definition {
     pub const fn with_orphan(self, orphan: &'static Self) -> Self {
         Self {
             orphan: Some(orphan),
+            ..self
+        }
+    }
+
+    /// Marks a component that leaves data in its queues at a clean stop. If a restart removes it,
+    /// it runs with its last arguments until they are empty.
+    #[must_use]
+    pub const fn finishing_after_removal(self) -> Self {
+        Self {
+            finishes_after_removal: true,
             ..self
         }
     }

@@ -8,6 +8,7 @@ mod follow;
 mod listeners;
 mod load;
 mod readers;
+mod removed;
 mod revisions;
 mod routes;
 mod values;

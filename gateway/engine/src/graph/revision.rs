@@ -12,6 +12,7 @@
 mod assemble;
 mod capture;
 mod format;
+mod last_block;
 mod rebuild;
 mod store;
 mod table;
@@ -19,6 +20,7 @@ mod text;
 
 pub(super) use capture::{CapturedRevision, GraphView};
 pub(super) use format::FormatFlag;
+pub(super) use last_block::{LastBlock, RemovedComponent};
 pub(super) use rebuild::RevisionBuilder;
 pub(crate) use store::read_revision_texts;
 pub use table::{QueueRevisions, RevisionError};

@@ -289,6 +289,19 @@ async fn second_queue_continues_under_the_configuration_of_the_first() {
 }
 
 #[tokio::test]
+async fn sampler_that_a_restart_removes_decides_with_its_last_arguments() {
+    let mut pipeline = TracePipeline::with_queued_span(&masked_after_sampler()).await;
+    pipeline.reload(FIRST, &sampler("first", "3s", OUT)).await;
+    pipeline.send("new").await;
+
+    pipeline
+        .restart_with(&pipeline.configuration(OUT, ""))
+        .await;
+    let expected = [format!("out new {CARD}"), "out old masked".to_owned()];
+    assert_eq!(pipeline.arrived(2).await, expected);
+}
+
+#[tokio::test]
 async fn removed_exporter_gets_an_orphaned_queue_after_a_restart() {
     let mut pipeline = TracePipeline::new().await;
     let mirror = pipeline.exporter("mirror", "mirror");

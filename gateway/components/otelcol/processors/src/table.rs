@@ -3,6 +3,7 @@
 use engine::{
     delivery::OTLP_ORPHAN,
     graph::{Definition, Stability, component},
+    stateful::read_progress_counter,
 };
 
 use crate::{connector, processor};
@@ -21,6 +22,7 @@ pub static TABLE: &[Definition] = &[
     )
     .counting_spans()
     .with_queue()
+    .with_progress(read_progress_counter)
     .with_orphan(&OTLP_ORPHAN)
     .runs_in_tests(),
     component::<connector::failover::Component>("otelcol.connector.failover").runs_in_tests(),
@@ -29,6 +31,7 @@ pub static TABLE: &[Definition] = &[
         .runs_in_tests(),
     component::<connector::host_info::Component>("otelcol.connector.host_info")
         .with_queue()
+        .with_progress(read_progress_counter)
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     component::<connector::routing::Component>("otelcol.connector.routing")
@@ -37,6 +40,7 @@ pub static TABLE: &[Definition] = &[
     component::<connector::servicegraph::Component>("otelcol.connector.servicegraph")
         .counting_spans()
         .with_queue()
+        .with_progress(read_progress_counter)
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     Definition::component::<connector::signaltometrics::Component>(
@@ -49,6 +53,7 @@ pub static TABLE: &[Definition] = &[
     component::<connector::spanmetrics::Component>("otelcol.connector.spanmetrics")
         .counting_spans()
         .with_queue()
+        .with_progress(read_progress_counter)
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     component::<processor::attributes::Component>("otelcol.processor.attributes").runs_in_tests(),
@@ -112,6 +117,8 @@ pub static TABLE: &[Definition] = &[
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),
     component::<processor::tail_sampling::Component>("otelcol.processor.tail_sampling")
         .with_queue()
+        .with_progress(processor::tail_sampling::read_progress)
+        .finishing_after_removal()
         .with_orphan(&OTLP_ORPHAN)
         .runs_in_tests(),
     component::<processor::tenant::Component>("otelcol.processor.tenant")

@@ -130,6 +130,9 @@ impl Engine {
                 let resumed = pause.map(|pause| pause.end(&state.nodes, &summary));
                 drop(state);
                 OptionFuture::from(resumed).await;
+                if is_configuration || !summary.started.is_empty() {
+                    self.finish_removed_components().await;
+                }
                 self.write_format().await;
                 return Ok(ReloadSummary {
                     warnings,

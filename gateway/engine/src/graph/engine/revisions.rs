@@ -92,16 +92,20 @@ impl Engine {
     }
 
     pub(super) fn install_revisions(&self, captured: Vec<CapturedRevision>) {
-        let loader = Arc::new(RevisionLoader {
+        let loader = self.revision_loader();
+        for revision in captured {
+            revision.install(&loader);
+        }
+    }
+
+    pub(super) fn revision_loader(&self) -> Arc<RevisionLoader> {
+        Arc::new(RevisionLoader {
             state: Arc::downgrade(&self.state),
             settings: self.settings.clone(),
             services: self.services.unmeasured(),
             publisher: self.publisher.clone(),
             stop_deadline: self.stop_deadline,
-        });
-        for revision in captured {
-            revision.install(&loader);
-        }
+        })
     }
 
     /// Updates the WAL's format after a load, which may have removed the last earlier revision.

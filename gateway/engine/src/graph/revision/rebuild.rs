@@ -17,7 +17,7 @@ use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Revision, RevisionHops, StagedWrites, component_of},
     cluster::BLOCK_HASH,
     graph::{
-        ComponentPort, Definition, StateList,
+        ComponentPort, Definition, HealthReport, StateList,
         engine::{Nodes, expression_scope},
         export::ExportPublisher,
         module::local,
@@ -121,10 +121,7 @@ impl RevisionBuilder<'_> {
         exports: &ResolvedExports,
         files: &Arc<[SourceFile]>,
     ) -> Result<(RevisionNode, Value), RebuildError> {
-        let (name, _) = local(&block.id).rsplit_once('.').unwrap_or_default();
-        let definition = self.settings.registry.definition(name);
-        let definition = definition.filter(|it| it.stability >= self.settings.stability);
-        let definition = definition.ok_or_else(|| RebuildError::UnknownType(name.to_owned()))?;
+        let definition = self.definition_of(&block.id)?;
         let role = definition.data_role().ok_or(RebuildError::InvalidText)?;
 
         if !role.is_pinned()
@@ -163,6 +160,27 @@ impl RevisionBuilder<'_> {
         Ok((resolved, value))
     }
 
+    /// Builds a removed component from its own block. Its outputs refuse all data, which must take
+    /// those of its revision.
+    pub(super) fn build_removed(&self, block: &StoredBlock) -> Result<GraphNode, RebuildError> {
+        let definition = self.definition_of(&block.id)?;
+        let mut exports = ResolvedExports::new();
+        for id in block.targets() {
+            let port = ComponentPort::new(id.into(), self.services, &StateList::default());
+            exports.insert(id.to_owned(), UntypedInput::exports(&Arc::new(port)));
+        }
+        let files: Arc<[SourceFile]> = self.files.into();
+        let (planned, health, runtime) = self.instantiate(block, definition, &exports, &files)?;
+        Ok(GraphNode::working(planned, runtime, Value::Null, health))
+    }
+
+    fn definition_of(&self, id: &str) -> Result<&'static Definition, RebuildError> {
+        let (name, _) = local(id).rsplit_once('.').unwrap_or_default();
+        let definition = self.settings.registry.definition(name);
+        let definition = definition.filter(|it| it.stability >= self.settings.stability);
+        definition.ok_or_else(|| RebuildError::UnknownType(name.to_owned()))
+    }
+
     fn find_running(&self, id: &str) -> Option<(&GraphNode, &NodeRuntime)> {
         let node = self.running.get(id).or_else(|| self.find_renamed(id))?;
         Some((node, node.work.as_ref()?))
@@ -199,6 +217,28 @@ impl RevisionBuilder<'_> {
         exports: &ResolvedExports,
         files: &Arc<[SourceFile]>,
     ) -> Result<RebuiltComponent, RebuildError> {
+        let (planned, health, mut runtime) = self.instantiate(block, definition, exports, files)?;
+        if role == DataRole::Processor {
+            let instance = runtime.instance.clone();
+            let task = ComponentTask::start(planned.id, instance, health, None, self.stop_deadline);
+            runtime.task = Some(task);
+        }
+        runtime.open_input();
+        runtime.port.require_output();
+        Ok(RebuiltComponent {
+            port: runtime.port.clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    /// Evaluates a block and builds its component, without starting it.
+    fn instantiate(
+        &self,
+        block: &StoredBlock,
+        definition: &'static Definition,
+        exports: &ResolvedExports,
+        files: &Arc<[SourceFile]>,
+    ) -> Result<(PlannedNode, HealthReport, NodeRuntime), RebuildError> {
         let invalid = |diagnostics: &Diagnostics| {
             let errors = diagnostics
                 .iter()
@@ -244,24 +284,15 @@ impl RevisionBuilder<'_> {
         let instance = planned.build(&*arguments, ctx);
         let instance = instance.map_err(|error| invalid(&error.into()))?;
 
-        let task = (role == DataRole::Processor).then(|| {
-            let instance = instance.clone();
-            ComponentTask::start(planned.id, instance, slot.health, None, self.stop_deadline)
-        });
         let runtime = NodeRuntime {
             arguments,
             instance,
             number,
-            port: slot.port.clone(),
-            gate: None,
-            task,
-        };
-        runtime.open_input();
-        slot.port.require_output();
-        Ok(RebuiltComponent {
             port: slot.port,
-            runtime: Some(runtime),
-        })
+            gate: None,
+            task: None,
+        };
+        Ok((planned, slot.health, runtime))
     }
 
     /// The references and the withheld arguments of a block.
