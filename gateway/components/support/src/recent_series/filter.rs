@@ -12,6 +12,10 @@ const FILL_TIME: i64 = LIFETIME / 2;
 
 const CAPACITY_MIN: u64 = 1024;
 
+/// A filter of this capacity takes 10 MB. Once it is full, no series is recorded for the rest of its
+/// `FILL_TIME`, so that a cardinality explosion cannot use up the memory.
+const CAPACITY_MAX: u64 = 8_000_000;
+
 /// Up to this size, a filter has far more bits per key than it needs.
 const SMALL_BITS_MAX: u64 = 4 << 20;
 
@@ -33,7 +37,7 @@ struct BloomFilter {
 
 impl BloomFilter {
     fn new(capacity: u64, now: i64) -> Self {
-        let capacity = capacity.max(CAPACITY_MIN);
+        let capacity = capacity.clamp(CAPACITY_MIN, CAPACITY_MAX);
         let bits = (128 * capacity).min(SMALL_BITS_MAX).max(10 * capacity);
         Self {
             started_at: now,
@@ -86,7 +90,7 @@ pub(super) struct SeriesFilters {
 impl SeriesFilters {
     pub(super) fn insert(&mut self, path: u64, keys: impl Iterator<Item = u64>, now: i64) {
         let mut keys = keys.peekable();
-        while keys.peek().is_some() {
+        while keys.peek().is_some() && !self.is_saturated(now) {
             let mut filter = self.take_writable(now);
             filter.paths.insert(path);
             while filter.count < filter.capacity
@@ -97,6 +101,11 @@ impl SeriesFilters {
             self.filters.push(filter);
             self.has_changed = true;
         }
+    }
+
+    fn is_saturated(&self, now: i64) -> bool {
+        let last = self.filters.last();
+        last.is_some_and(|it| it.count >= CAPACITY_MAX && it.age(now) < FILL_TIME)
     }
 
     fn take_writable(&mut self, now: i64) -> BloomFilter {
@@ -216,6 +225,22 @@ mod tests {
         assert_eq!(count_known(&filters, 0..10_000, LIFETIME), 10_000);
         let mistaken = count_known(&filters, SERIES..SERIES + 10_000, LIFETIME);
         assert!(mistaken < 200, "{mistaken}");
+    }
+
+    #[test]
+    fn filters_stop_growing_at_their_limit() {
+        let mut filters = SeriesFilters::default();
+        filters.filters.push(BloomFilter {
+            count: CAPACITY_MAX - 10,
+            ..BloomFilter::new(u64::MAX, 0)
+        });
+        filters.insert(PATH, keys(0..100), 0);
+        assert_eq!(count_known(&filters, 0..100, 0), 10);
+
+        filters.insert(PATH, keys(0..100), FILL_TIME);
+        assert_eq!(count_known(&filters, 0..100, FILL_TIME), 100);
+        let capacities = Vec::from_iter(filters.filters.iter().map(|it| it.capacity));
+        assert_eq!(capacities, [CAPACITY_MAX; 2]);
     }
 
     #[test]
