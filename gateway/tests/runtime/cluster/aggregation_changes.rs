@@ -280,6 +280,44 @@ async fn rollout_stores_no_partial_gauge() {
 }
 
 #[tokio::test]
+async fn gauge_stops_counting_the_inputs_of_a_node_that_has_removed_the_component() {
+    const GROUPS: usize = 16;
+    let addresses = ports::free(3).unwrap();
+    let stored = start_backend(addresses[2]).await;
+    let unrouted =
+        |text: String| text.replacen("http {", "clustering { enabled = false }\nhttp {", 1);
+    let cluster = TestCluster::new(2, &unrouted(aggregating(RULE, "1s", EXPORTER)));
+    let mut nodes = [0, 1].map(|index| {
+        let environment = environment(addresses[index], addresses[2]);
+        cluster.launch_with(index, &format!("node-{index}"), &[], environment)
+    });
+    for node in &mut nodes {
+        node.ready().await;
+    }
+    until_active(&nodes).await;
+    let send_both = async || {
+        for (pod, address) in addresses[..2].iter().enumerate() {
+            let series = Vec::from_iter((0..GROUPS).map(|it| format!("group={it} pod={pod}")));
+            send(*address, "depth", &series, 1.0).await;
+        }
+    };
+    until("every sum has both inputs", async || {
+        send_both().await;
+        live_values(&stored) == [2.0; GROUPS]
+    })
+    .await;
+
+    cluster.set_configuration(&unrouted(pipeline(EXPORTER, "")));
+    request_reload(&nodes[0].admin.to_string()).await;
+    until("no input counts twice", async || {
+        send_both().await;
+        let values = live_values(&stored);
+        values.len() > GROUPS && values.iter().all(|value| *value == 1.0)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn baselines_of_pushed_series_move_with_them() {
     let deltas = format!(
         r#"otelcol.receiver.prometheus "all" {{

@@ -188,6 +188,9 @@ impl graph::Component for Component {
         if self.is_removed() {
             // If the component returns, its rules are new.
             Continuity::open(&self.ctx, &[])?;
+            if self.transfer.is_some() {
+                Box::pin(aggregator.report_removal()).await;
+            }
         }
         Ok(())
     }

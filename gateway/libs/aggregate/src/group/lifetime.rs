@@ -10,6 +10,8 @@ use crate::{Flush, RuleId};
 pub struct RuleChanges {
     /// Until when some node lacked each rule, or `i64::MAX` if one still does.
     pub partial_until: BTreeMap<RuleId, i64>,
+    /// When the periods of `partial_until` began.
+    pub partial_since: BTreeMap<RuleId, i64>,
     /// When the last node removed each rule.
     pub removed_at: BTreeMap<RuleId, i64>,
     /// Whether every group ends with the input that it has.
@@ -21,6 +23,25 @@ pub struct RuleChanges {
 pub(super) struct Lifetime {
     pub(super) after: i64,
     pub(super) until: Option<i64>,
+    /// The start and the end of the last period in which some node lacked the rule.
+    partial: Option<(i64, i64)>,
+}
+
+impl Lifetime {
+    /// How long a gauge's input counts without a sample, in the window that closes at `end`. A node
+    /// that restarts without the rule, or removes the component, forwards its inputs and cannot end
+    /// them here, so they would count twice.
+    pub(super) fn gauge_lookback(self, end: i64, timing: &Timing) -> i64 {
+        let lookback = LOOKBACK.max(timing.interval);
+        // A node that is starting lacks every rule for a moment.
+        if let Some((since, until)) = self.partial
+            && (since..=until).contains(&end)
+            && until - since >= timing.delay
+        {
+            return lookback.min(timing.interval + timing.delay);
+        }
+        lookback
+    }
 }
 
 impl Group {
@@ -34,8 +55,12 @@ impl Group {
             self.tracked_since = after.min(now);
             self.has_repeated_input = false;
         }
-        let until = self.ended_at(changes);
-        Lifetime { after, until }
+        let partial_since = changes.partial_since.get(&self.latest_rule()).copied();
+        Lifetime {
+            after,
+            until: self.ended_at(changes),
+            partial: partial_since.zip(partial_until),
+        }
     }
 
     fn latest_rule(&self) -> RuleId {

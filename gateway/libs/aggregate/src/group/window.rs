@@ -112,7 +112,11 @@ impl Group {
             self.add_output_label(end, flush);
         }
 
-        let lookback = LOOKBACK.max(timing.interval);
+        let lookback = if is_gauge {
+            lifetime.gauge_lookback(end, timing)
+        } else {
+            LOOKBACK.max(timing.interval)
+        };
         let mut live = vec![LiveInputs::default(); self.outputs.len()];
         let mut replicas = self
             .aggregation

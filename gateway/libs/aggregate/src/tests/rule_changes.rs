@@ -127,6 +127,32 @@ fn gauge_starts_only_after_all_nodes_have_its_rule() {
 }
 
 #[test]
+fn gauge_soon_stops_counting_the_inputs_of_a_node_that_has_dropped_its_rule() {
+    let mut node = TestNode::new(Aggregation::Sum);
+    let rule = node.rules.ids()[0];
+    node.send(&[
+        ("m pod=a", 10, 1.0),
+        ("m pod=b", 10, 1.0),
+        ("m pod=a", 110, 1.0),
+        ("m pod=a", 125, 1.0),
+    ]);
+    node.table.observe_rules(Arc::new(RuleChanges {
+        partial_until: [(rule, i64::MAX)].into(),
+        partial_since: [(rule, at(125))].into(),
+        ..RuleChanges::default()
+    }));
+    node.send(&[("m pod=a", 230, 1.0)]);
+    node.run_until(245);
+    node.table.observe_rules(Arc::new(RuleChanges {
+        partial_until: [(rule, at(245))].into(),
+        partial_since: [(rule, at(125))].into(),
+        removed_at: [(rule, at(245))].into(),
+        ..RuleChanges::default()
+    }));
+    assert_eq!(node.output("m"), "2@60 2@120 1@180 1@240 stale@245");
+}
+
+#[test]
 fn group_follows_the_revision_of_its_latest_value() {
     let revisions = |node: &TestNode| Vec::from_iter(node.table.keys_by_revision().into_keys());
     let mut node = TestNode::new(Aggregation::Sum);

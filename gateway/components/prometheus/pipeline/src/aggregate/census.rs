@@ -86,6 +86,11 @@ impl CensusState {
         changes
             .removed_at
             .retain(|rule, time| !in_use.contains(rule) && is_kept(*time));
+        for rule in &partial {
+            if changes.partial_until.get(rule) != Some(&i64::MAX) {
+                changes.partial_since.insert(*rule, now);
+            }
+        }
         changes.partial_until.retain(|_, until| {
             *until = now.min(*until);
             is_kept(*until)
@@ -93,6 +98,9 @@ impl CensusState {
         changes
             .partial_until
             .extend(partial.into_iter().map(|rule| (rule, i64::MAX)));
+        changes
+            .partial_since
+            .retain(|rule, _| changes.partial_until.contains_key(rule));
         self.in_use = in_use;
     }
 }
@@ -128,6 +136,12 @@ impl RuleCensus {
 
     fn record(&self, member: &str, rules: MemberRules) {
         self.0.lock().members.insert(member.to_owned(), rules);
+    }
+
+    /// Sets this node's rules, and returns whether they have changed.
+    fn replace_own(&self, rules: RuleIds) -> bool {
+        let mut state = self.0.lock();
+        std::mem::replace(&mut state.own, rules) != state.own
     }
 
     fn end_round(&self, peers: &[String]) {
@@ -173,6 +187,9 @@ pub(super) async fn track_members(runtime: &Arc<StatefulRuntime<Aggregator>>) {
     loop {
         let peers = cluster.active_peers();
         informed.retain(|member| peers.contains(member));
+        if census.replace_own(aggregator.applied_rules()) {
+            informed.clear();
+        }
         let uninformed = Vec::from_iter(peers.iter().filter(|it| !informed.contains(*it)));
         let calls = Vec::from_iter(uninformed.iter().map(|it| aggregator.exchange_rules(it)));
         let responses = join_all(calls).await;
@@ -203,6 +220,21 @@ pub(super) async fn track_members(runtime: &Arc<StatefulRuntime<Aggregator>>) {
 }
 
 impl Aggregator {
+    /// A removed component applies no rule, but runs for as long as other members send it input.
+    fn applied_rules(&self) -> RuleIds {
+        if self.component.is_removed() {
+            return RuleIds::new();
+        }
+        self.component.rules.ids().iter().copied().collect()
+    }
+
+    /// Informs the other members, because a removed component can stop before its next round.
+    pub(super) async fn report_removal(&self) {
+        let peers = self.component.ctx.services().cluster().active_peers();
+        let calls = Vec::from_iter(peers.iter().map(|peer| self.exchange_rules(peer)));
+        join_all(calls).await;
+    }
+
     /// Returns `None` if the member did not respond.
     async fn exchange_rules(&self, peer: &str) -> Option<MemberRules> {
         let ctx = &self.component.ctx;
@@ -211,7 +243,7 @@ impl Aggregator {
         let member = cluster.member()?;
         let report = RuleReport {
             member: member.clone(),
-            rules: self.component.rules.ids().iter().copied().collect(),
+            rules: self.applied_rules(),
         };
 
         let call = cluster.call::<RuleCensus>(peer, ctx.id(), Json(report));
@@ -256,11 +288,14 @@ mod tests {
             let mut state = CensusState::default();
             observe(&mut state, &[1, 2], peer, 10);
             let until = |time| BTreeMap::from_iter(partial.iter().map(|rule| (*rule, time)));
+            state.update(15);
             assert_eq!(state.changes.partial_until, until(i64::MAX));
+            assert_eq!(state.changes.partial_since, until(10));
 
             observe(&mut state, &[1, 2], reported(&[1, 2]), 20);
             state.update(30);
             assert_eq!(state.changes.partial_until, until(20));
+            assert_eq!(state.changes.partial_since, until(10));
         }
     }
 

@@ -4,7 +4,7 @@
 //! from before the change, and each destination keeps it only if it has had the series.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -27,6 +27,9 @@ const LOOKBACK: Duration = Duration::from_mins(5);
 /// Each earlier rule set is applied to every request.
 const EARLIER_SETS_MAX: usize = 4;
 
+/// The most series that get a marker. Their hashes take 38 MB.
+const MARKED_MAX: usize = 3_500_000;
+
 pub(super) struct RuleTransition {
     /// The rule sets that have been replaced recently, newest first.
     pub(super) earlier: Vec<Arc<RuleSet>>,
@@ -34,6 +37,33 @@ pub(super) struct RuleTransition {
     revision: Option<Arc<Revision>>,
     /// The hashes of the series that have had their marker.
     marked: Mutex<HashSet<u64>>,
+    completion: Mutex<RuleCompletion>,
+}
+
+/// Since when all members have had each rule.
+#[derive(Default)]
+struct RuleCompletion(HashMap<RuleId, Instant>);
+
+impl RuleCompletion {
+    /// Returns those of the `partial` rules whose gauges cannot have started, which takes
+    /// `start_time`. The others are being removed again, and their gauges still count the inputs.
+    fn find_waiting(
+        &mut self,
+        rules: &[RuleId],
+        mut partial: BTreeSet<RuleId>,
+        start_time: Duration,
+        now: Instant,
+    ) -> BTreeSet<RuleId> {
+        partial.retain(|rule| self.0.get(rule).is_none_or(|it| now - *it < start_time));
+        for rule in rules {
+            if partial.contains(rule) {
+                self.0.remove(rule);
+            } else {
+                self.0.entry(*rule).or_insert(now);
+            }
+        }
+        partial
+    }
 }
 
 impl RuleTransition {
@@ -50,6 +80,7 @@ impl RuleTransition {
             earlier: earlier.take(EARLIER_SETS_MAX).cloned().collect(),
             revision: Some(previous.revisions.current()),
             marked: Mutex::default(),
+            completion: Mutex::default(),
         }))
     }
 
@@ -61,7 +92,14 @@ impl RuleTransition {
         consumed: &[NewlyConsumed<'_>],
     ) -> Option<StagedWrites> {
         let partial_rules = component.state.census.partial_rules();
-        let (mut writer, marked) = self.write_markers(context, consumed, &partial_rules);
+        let start_time = component.timing.interval + component.timing.delay;
+        let waiting_rules = self.completion.lock().find_waiting(
+            component.rules.ids(),
+            partial_rules,
+            Duration::from_millis(start_time.unsigned_abs()),
+            Instant::now(),
+        );
+        let (mut writer, marked) = self.write_markers(context, consumed, &waiting_rules);
         if writer.is_empty() {
             return None;
         }
@@ -97,7 +135,7 @@ impl RuleTransition {
         &self,
         context: &BatchContext,
         consumed: &[NewlyConsumed<'_>],
-        partial_rules: &BTreeSet<RuleId>,
+        waiting_rules: &BTreeSet<RuleId>,
     ) -> (SeriesWriter, Vec<u64>) {
         let tenant = xxh3_64(context.tenant.as_str().as_bytes());
         let (mut writer, mut hashes) = (SeriesWriter::new(), Vec::new());
@@ -109,11 +147,14 @@ impl RuleTransition {
             let first = floats
                 .chain(series.histograms().map(|it| it.timestamp()))
                 .min();
-            if gauge_rule.is_some_and(|rule| partial_rules.contains(&rule)) {
+            if gauge_rule.is_some_and(|rule| waiting_rules.contains(&rule)) {
                 // Its aggregate has not started, so queries still need it.
                 writer.copy(labels.encoded(), series, Parts::ALL);
                 marked.remove(&hash);
-            } else if let Some(time) = first.filter(|_| !marked.contains(&hash)) {
+            } else if let Some(time) = first
+                && marked.len() < MARKED_MAX
+                && !marked.contains(&hash)
+            {
                 writer.sample(labels.encoded(), f64::from_bits(STALE_NAN), time, None);
                 hashes.push(hash);
             }
@@ -134,6 +175,7 @@ impl Aggregator {
                 earlier: vec![Arc::new(earlier)],
                 revision: None,
                 marked: Mutex::default(),
+                completion: Mutex::default(),
             }));
         }
         Ok(())
@@ -154,5 +196,29 @@ impl Aggregator {
                 .take_if(|_| Instant::now() >= deadline);
         }
         std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inputs_are_forwarded_again_only_before_their_gauges_can_have_started() {
+        let (mut completion, start) = (RuleCompletion::default(), Instant::now());
+        for (second, is_partial, is_waiting) in [
+            (0, true, true),
+            (100, false, false),
+            (159, true, true),
+            (300, true, true),
+            (310, false, false),
+            (370, true, false),
+            (380, true, false),
+        ] {
+            let partial = BTreeSet::from_iter(is_partial.then_some(1));
+            let now = start + Duration::from_secs(second);
+            let waiting = completion.find_waiting(&[1], partial, Duration::from_mins(1), now);
+            assert_eq!(waiting.contains(&1), is_waiting, "at {second}");
+        }
     }
 }
