@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 
 use tokio::sync::oneshot;
 
-pub use adopt::{Adopted, adopt, adopt_in_order, adopt_telling};
+pub use adopt::{
+    Adopted, FindRemainder, QueueRemainders, Remainder, adopt, adopt_in_order, adopt_telling,
+};
 pub use check::{Check, check};
 pub use repair::{Repaired, repair};
 

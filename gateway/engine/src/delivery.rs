@@ -45,7 +45,7 @@ mod verdict;
 pub(crate) use accounts::earlier_account_owner;
 pub use accounts::{QueuedAccounts, prepare_adoption};
 pub(crate) use batch_record::record_of_frame;
-pub use batch_record::{batch_of, body_of, record_of};
+pub use batch_record::{batch_of, body_of, record_of, remainder_of};
 pub use bisect::error_parser::{RejectionRules, split_by_reason};
 pub use dead_letter::{
     DeadLetter,

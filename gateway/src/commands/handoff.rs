@@ -3,6 +3,7 @@
 use std::{fmt::Write as _, path::Path, time::Duration};
 
 use bytes::Bytes;
+use engine::stateful::read_remainders;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use wal::offline::{self, Adopted};
@@ -17,6 +18,7 @@ use crate::{
     cli::{ConnectionOptions, DecommissionOptions},
     cluster::{HandoverTimes, PeerError},
     delivery::{HandoffSource, HandoffSummary, HandoffTarget, OfferResponse},
+    registry::REGISTRY,
 };
 
 const ADOPT_PATH: &str = "/api/v0/wal/adopt";
@@ -65,8 +67,11 @@ pub(super) fn adopt(
         options.disk_reserve_bytes = 0;
         let source = wal::Wal::open(options)?;
 
+        let remainders = read_remainders(&source, &REGISTRY)
+            .map_err(|error| format!("cannot read the progress of stateful components: {error}"))?;
         let handovers = HandoverTimes::of_storage(from).await;
         let summary = HandoffSource::new(&source, handovers, &admin)
+            .with_remainders(remainders)
             .run(Duration::MAX)
             .await;
         let damage = source.stats().damage;

@@ -8,6 +8,7 @@ use std::{
     time::SystemTime,
 };
 
+use engine::stateful::read_remainders;
 use serde_json::{Value, json};
 use wal::{
     Corruption, Counts,
@@ -19,6 +20,7 @@ use crate::{
     batch::{QueueKey, Signal},
     cli::{AdoptOptions, ExportOptions, OutputFormat, WalLocation},
     delivery::{self, exporter_type},
+    registry::REGISTRY,
 };
 
 /// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage
@@ -145,7 +147,10 @@ fn adopt_offline(options: &AdoptOptions) -> Result<Adopted, OfflineError> {
         &options.log.storage,
         &options.from,
         &is_ordered,
-        &delivery::prepare_adoption,
+        &|source, target| {
+            delivery::prepare_adoption(source, target)?;
+            read_remainders(source, &REGISTRY)
+        },
         &|done, all| {
             bar.set_length(all);
             bar.set_position(done);

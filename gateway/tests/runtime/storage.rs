@@ -2,6 +2,7 @@
 
 mod accounts;
 mod acknowledgement;
+mod adoption;
 mod dead_letters;
 mod forwarding;
 mod modules;

@@ -10,12 +10,12 @@ use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait_for_commit};
 use crate::error::Error;
-use crate::format::record::{StoredRecord, from_millis};
+use crate::format::record::{Record, StoredRecord, from_millis};
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::{Outcome, REQUEUED};
 use crate::log::fetch;
-use crate::log::queue::Queue;
+use crate::log::queue::{Position, Queue};
 use crate::log::{Append, Wal};
 use crate::options::{Options, QueueLimits, READ_CHUNK_BYTES};
 use crate::recovery::corruption::Corruption;
@@ -33,6 +33,23 @@ pub struct Adopted {
     /// The corruptions found while reading.
     pub damage: Vec<Corruption>,
 }
+
+/// The part of a pending record that its consumer has not finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Remainder {
+    /// All of it.
+    Whole,
+    /// The items of this record.
+    Part(Record),
+    /// Only the acknowledgement is missing.
+    Nothing,
+}
+
+/// Returns the remainder of a queue's record.
+pub type FindRemainder = Box<dyn Fn(Position, &Record) -> Remainder + Send + Sync>;
+
+/// By name, the queues whose consumers store their progress as positions, which no other WAL shares.
+pub type QueueRemainders = HashMap<String, FindRemainder>;
 
 /// Moves the pending records of the WAL in `from` to the queues of the same names in the WAL in
 /// `path`. Each record is adopted exactly once, even if the operation is interrupted and repeated.
@@ -53,12 +70,14 @@ pub fn adopt_telling(
     from: &Path,
     report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
-    adopt_in_order(path, from, &|_| false, &|_, _| Ok(()), report_progress)
+    let prepare = |_: &Wal, _: &Wal| Ok(QueueRemainders::new());
+    adopt_in_order(path, from, &|_| false, &prepare, report_progress)
 }
 
 /// Like [`adopt_telling`], but the queues whose names `is_ordered` accepts end up sorted by the
 /// time of acceptance: their own pending records are written again between the adopted ones.
-/// `prepare` receives the source and the target before any record is copied.
+/// `prepare` receives the source and the target before any record is copied, and returns the
+/// remainders of the source.
 ///
 /// # Errors
 /// As [`adopt`].
@@ -66,7 +85,7 @@ pub fn adopt_in_order(
     path: &Path,
     from: &Path,
     is_ordered: &dyn Fn(&str) -> bool,
-    prepare: &dyn Fn(&Wal, &Wal) -> Result<(), Error>,
+    prepare: &dyn Fn(&Wal, &Wal) -> Result<QueueRemainders, Error>,
     report_progress: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
     let canonicalize = |path: &Path| path.canonicalize().ok();
@@ -85,12 +104,14 @@ pub fn adopt_in_order(
     let (source, identity) = open_with_identity(&options)?;
 
     let target = Wal::open(Options::new(path))?;
-    prepare(&source, &target).map_err(|error| wal_failure("prepare the adoption", &error))?;
+    let remainders =
+        prepare(&source, &target).map_err(|error| wal_failure("prepare the adoption", &error))?;
     transfer_records(
         &target,
         &source,
         identity,
         is_ordered,
+        remainders,
         &mut adopted,
         report_progress,
     )?;
@@ -132,6 +153,7 @@ fn transfer_records(
     source: &Wal,
     identity: u64,
     is_ordered: &dyn Fn(&str) -> bool,
+    remainders: QueueRemainders,
     adopted: &mut Adopted,
     report_progress: &dyn Fn(u64, u64),
 ) -> Result<(), OfflineError> {
@@ -143,6 +165,7 @@ fn transfer_records(
     };
     let progress = counter(format!("adopted {identity:016x}"))?;
     let mut foreign = PendingRecords::new(source, target, &|_| true);
+    foreign.remainders = remainders;
     foreign.range.from = foreign.range.from.max(progress.get());
 
     let has_backlog = source
@@ -193,14 +216,21 @@ fn transfer_records(
             };
             append.record.accepted_at = from_millis(side.accepted_ms(&stored));
 
-            bytes += stored.counts.bytes;
+            let unfinished = side.unfinished(Position::from_sequence(stored.key.sequence), &append);
+            let items = unfinished.iter().map(|append| append.record.items).max();
+            let counts = items.map_or_else(Counts::default, |items| Counts {
+                items,
+                ..stored.counts
+            });
+
+            bytes += counts.bytes;
             if is_own {
-                requeued.push((append.queues.clone(), stored));
+                requeued.push((append.queues, stored));
             } else {
-                transferred += stored.counts;
+                transferred += counts;
                 next_sequence = stored.key.sequence + 1;
             }
-            appends.push(append);
+            appends.extend(unfinished);
         }
 
         if appends.is_empty() {
@@ -240,6 +270,7 @@ struct PendingRecords<'a> {
     range: ReadRange,
     records: VecDeque<StoredRecord>,
     mapping: QueueMapping<'a>,
+    remainders: QueueRemainders,
 }
 
 impl<'a> PendingRecords<'a> {
@@ -260,7 +291,39 @@ impl<'a> PendingRecords<'a> {
             range,
             records: VecDeque::new(),
             mapping,
+            remainders: QueueRemainders::new(),
         }
+    }
+
+    /// Reduces the append of the record at `position` to the items that each queue still needs.
+    fn unfinished(&self, position: Position, append: &Append) -> Vec<Append> {
+        let mut appends = Vec::new();
+        let mut whole = Vec::new();
+        for queue in append.queues.queues() {
+            // Records can be acknowledged ahead of the cursor.
+            let own = self.wal.find_queue(queue.name());
+            if own.is_some_and(|own| !own.is_pending(position)) {
+                continue;
+            }
+
+            let find = self.remainders.get(queue.name());
+            match find.map_or(Remainder::Whole, |find| find(position, &append.record)) {
+                Remainder::Whole => whole.push(queue.clone()),
+                Remainder::Part(record) => appends.push(Append {
+                    queues: queue.into(),
+                    record,
+                }),
+                Remainder::Nothing => {}
+            }
+        }
+
+        if !whole.is_empty() {
+            appends.push(Append {
+                queues: whole.into(),
+                record: append.record.clone(),
+            });
+        }
+        appends
     }
 
     /// When the next record was accepted, or `None` at the end.

@@ -333,7 +333,7 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
         &here,
         &there,
         &|name| name == "ordered",
-        &|_, _| Ok(()),
+        &|_, _| Ok(offline::QueueRemainders::new()),
         &|_, _| {},
     );
     assert_eq!(adopted.unwrap().taken.records, 3);
@@ -350,6 +350,46 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
         (other.accepted, other.accepted)
     );
     assert!(ordered.dropped.is_empty());
+}
+
+#[tokio::test]
+async fn adoption_skips_acknowledged_records_and_finished_items() {
+    let folder = folder();
+    let [here, there] = ["here", "there"].map(|name| folder.path().join(name));
+    let log = open(&there);
+    let [exporter, sampler] = ["exporter", "sampler"].map(|name| queue(&log, name));
+    fill(&log, &[&exporter, &sampler], 0..3, 100).await;
+    let mut reader = exporter.reader().unwrap();
+    let mut positions = Vec::new();
+    for _ in 0..3 {
+        positions.push(reader.next().await.unwrap().position);
+    }
+    exporter.ack(positions[1], crate::Outcome::Delivered);
+    exporter.save_acks();
+    drop(reader);
+    log.close();
+
+    let part = super::append(&[], 7, 100).record;
+    let prepare = |_: &crate::Wal, _: &crate::Wal| {
+        let (positions, part) = (positions.clone(), part.clone());
+        let find: offline::FindRemainder = Box::new(move |position, _| {
+            match positions.iter().position(|known| *known == position) {
+                Some(0) => offline::Remainder::Part(part.clone()),
+                Some(1) => offline::Remainder::Nothing,
+                _ => offline::Remainder::Whole,
+            }
+        });
+        Ok(offline::QueueRemainders::from([(
+            "sampler".to_owned(),
+            find,
+        )]))
+    };
+    let adopted = offline::adopt_in_order(&here, &there, &|_| false, &prepare, &|_, _| {});
+    assert_eq!(adopted.unwrap().taken.records, 2);
+
+    let log = open(&here);
+    assert_eq!(drain(&queue(&log, "exporter")).await, [0, 2]);
+    assert_eq!(drain(&queue(&log, "sampler")).await, [7, 2]);
 }
 
 #[tokio::test]

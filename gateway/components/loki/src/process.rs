@@ -85,6 +85,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LogsReceiver, ReceiverExports, fanout};
 use metrics::CustomMetrics;
 use pending_blocks::PendingBlocks;
+pub(crate) use progress::read_progress;
 use queues::LineQueues;
 use stage::{PipelinePass, PipelineStage, StageBuilder, StageMemory};
 

@@ -11,6 +11,7 @@ pub static TABLE: &[Definition] = &[
         .runs_in_tests(),
     component::<process::Component>("loki.process")
         .with_queued_stages()
+        .with_progress(process::read_progress)
         .with_preview_blocks(&["stage.budget"])
         .runs_in_tests(),
     component::<relabel::Component>("loki.relabel").runs_in_tests(),

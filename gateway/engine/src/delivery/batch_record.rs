@@ -1,6 +1,7 @@
 //! Encodes and decodes the WAL records of components that read their own queues.
 
 use bytes::Bytes;
+use wal::offline::Remainder;
 
 use super::record;
 use crate::batch::{Batch, BatchContext, Codec, OtlpFrame, OtlpPayload, Payload, QueueKey};
@@ -22,6 +23,33 @@ pub(crate) fn record_of_frame(
     items: u64,
 ) -> wal::Record {
     record::encode(frame, items, &context.metadata, context)
+}
+
+/// The remainder of a backlog record whose unfinished `items` are in `body`. It keeps the attributes
+/// and the compression.
+pub fn remainder_of(record: &wal::Record, body: Bytes, items: u64) -> Remainder {
+    if items == record.items {
+        return Remainder::Whole;
+    }
+    if items == 0 {
+        return Remainder::Nothing;
+    }
+
+    let mut frame = OtlpFrame {
+        codec: Codec::Identity,
+        plain_length: body.len() as u64,
+        bytes: body,
+    };
+    let codec = record::decode(record).map_or(Codec::Identity, |stored| stored.frame.codec);
+    if codec != Codec::Identity
+        && let Ok(bytes) = OtlpFrame::recompress(std::slice::from_ref(&frame), codec)
+    {
+        (frame.codec, frame.bytes) = (codec, bytes);
+    }
+    let mut part = record.clone();
+    part.items = items;
+    record::set_body(&mut part, &frame);
+    Remainder::Part(part)
 }
 
 /// Decodes a backlog record in a component's own format into its context and body.

@@ -8,13 +8,13 @@ use transport::secrets::SecretLease;
 
 use super::{
     ArgumentChange, Component, ComponentContext, ComponentError, DataRole, FetchExports,
-    InputSignals, ModuleSource, ReaderKind, TenantRole, TestRole, UpdateResult,
+    InputSignals, ModuleSource, ReadProgress, ReaderKind, TenantRole, TestRole, UpdateResult,
     deferred::DeferredComponent,
     import::{self, Read},
     instance_links::{InstanceLinks, OutputRecorder},
     port::INPUT_TYPES,
 };
-use crate::{batch::Consumer, discovery::Target, net::ListenAddress, stateful::ReadProgress};
+use crate::{batch::Consumer, discovery::Target, net::ListenAddress};
 
 /// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

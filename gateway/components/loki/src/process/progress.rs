@@ -6,7 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use engine::{batch::QueueKey, delivery::body_of, graph::ComponentError};
+use engine::{
+    batch::QueueKey,
+    delivery::{body_of, remainder_of},
+    graph::{ComponentError, StoredQueue},
+};
+use wal::offline::{FindRemainder, Remainder};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::stored::{ProgressMarker, RecordProgress, StoredLines};
@@ -17,6 +22,22 @@ const SCAN_BYTES: usize = 1 << 20;
 /// Identifies a record. The position alone would match other records after `wal adopt`.
 pub(super) fn identify_record(position: wal::Position, body: &[u8]) -> u64 {
     xxh3_64_with_seed(body, position.sequence())
+}
+
+/// Reads the markers of a queue that is adopted, so that only the held lines of a record move.
+pub(crate) fn read_progress(stored: &StoredQueue<'_>) -> Result<FindRemainder, wal::Error> {
+    let key = stored.key.clone();
+    // With unreadable markers, lines are repeated rather than lost.
+    let progress = QueueProgress::restore(&key, &stored.queue).unwrap_or_default();
+    Ok(Box::new(move |position, record| {
+        let find = || {
+            let (_, body) = body_of(&key, record).ok()?;
+            let held = progress.restored.get(&identify_record(position, &body))?;
+            let (body, lines) = StoredLines::read(&body).ok()?.select(held);
+            Some(remainder_of(record, body, lines))
+        };
+        find().unwrap_or(Remainder::Whole)
+    }))
 }
 
 struct OpenRecord {

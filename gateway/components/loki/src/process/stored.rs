@@ -138,6 +138,20 @@ impl StoredLines {
         Self::decode(body).map_err(DecodeError)
     }
 
+    /// Encodes the lines with these ascending indexes as a record body, and returns their number.
+    pub(super) fn select(mut self, indexes: &[u32]) -> (Bytes, u64) {
+        let (mut next, mut lines) = (0_u32, 0);
+        self.streams.retain_mut(|stream| {
+            stream.entries.retain(|_| {
+                next += 1;
+                indexes.binary_search(&(next - 1)).is_ok()
+            });
+            lines += stream.entries.len() as u64;
+            !stream.entries.is_empty()
+        });
+        (self.encode_to_vec().into(), lines)
+    }
+
     pub(super) fn loki(self) -> LokiPayload {
         let streams = self.streams.into_iter().map(|stream| LokiStream {
             labels: stream

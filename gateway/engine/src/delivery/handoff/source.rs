@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
+use wal::offline::{QueueRemainders, Remainder};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -153,6 +154,7 @@ pub struct HandoffSource<'a> {
     node: Option<&'a Services>,
     purpose: HandoffPurpose,
     destinations: HashMap<String, Arc<LeavingDestination>>,
+    remainders: QueueRemainders,
     placement: QueuePlacement,
     /// The nodes that are skipped until the next pass over the queues.
     unreachable: HashSet<String>,
@@ -171,11 +173,18 @@ impl<'a> HandoffSource<'a> {
             node: None,
             purpose: HandoffPurpose::Decommission,
             destinations: HashMap::new(),
+            remainders: QueueRemainders::new(),
             placement: QueuePlacement::default(),
             unreachable: HashSet::new(),
             cutoff: None,
             summary: HandoffSummary::default(),
         }
+    }
+
+    /// Sends only the unfinished items of these queues.
+    #[must_use]
+    pub fn with_remainders(self, remainders: QueueRemainders) -> Self {
+        Self { remainders, ..self }
     }
 
     pub(super) fn of_node(self, services: &'a Services, purpose: HandoffPurpose) -> Self {
@@ -387,11 +396,12 @@ impl<'a> HandoffSource<'a> {
         let mut reader = queue.reader()?;
         let mut start = None;
         while !self.is_past_cutoff() {
-            let entries = read_chunk(&mut reader).await?;
+            let mut entries = read_chunk(&mut reader).await?;
             let Some(first) = entries.first() else {
                 return Ok(());
             };
             let start = *start.get_or_insert(unix_milliseconds(first.record.accepted_at));
+            let finished = self.remove_finished(queue, &mut entries);
             let records = prepare(&entries, queue, destination).await?;
 
             let encoded = entries.iter().zip(&records).filter_map(|(entry, record)| {
@@ -402,13 +412,38 @@ impl<'a> HandoffSource<'a> {
                 revisions: named_revisions(&entries, &revisions),
                 ..header.clone()
             };
-            self.send(node, chunk.into_bytes()).await?;
+            if !entries.is_empty() {
+                self.send(node, chunk.into_bytes()).await?;
+            }
+            for position in finished {
+                queue.ack(position, wal::Outcome::Delivered);
+            }
             for (entry, record) in entries.iter().zip(&records) {
                 self.acknowledge(queue, entry, record.as_ref());
             }
             self.sync().await?;
         }
         Ok(())
+    }
+
+    /// Reduces the entries to their remainders, and returns the positions of those without one.
+    fn remove_finished(
+        &self,
+        queue: &wal::Queue,
+        entries: &mut Vec<wal::Entry>,
+    ) -> Vec<wal::Position> {
+        let mut finished = Vec::new();
+        if let Some(find) = self.remainders.get(queue.name()) {
+            entries.retain_mut(|entry| {
+                match find(entry.position, &entry.record) {
+                    Remainder::Whole => {}
+                    Remainder::Part(record) => entry.record = record,
+                    Remainder::Nothing => finished.push(entry.position),
+                }
+                finished.last() != Some(&entry.position)
+            });
+        }
+        finished
     }
 
     /// `sent` is the form in which the entry was handed off, unless rules have dropped all of it.

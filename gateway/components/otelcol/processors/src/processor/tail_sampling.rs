@@ -29,6 +29,7 @@
 //! ```
 
 mod adaptive;
+mod adoption;
 mod arguments;
 mod arrival;
 mod conditions;
@@ -71,6 +72,7 @@ use support::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::adoption::read_progress;
 use self::{
     arrival::HandoffInput,
     conditions::PolicyConditions,

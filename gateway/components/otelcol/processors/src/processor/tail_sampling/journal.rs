@@ -43,6 +43,9 @@ const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 /// The most entries in one record of sent spans.
 const SENT_ENTRIES_MAX: usize = 1 << 15;
 
+/// How much of a journal is read at a time without a reader.
+const PEEK_BYTES: usize = 1 << 20;
+
 /// The attributes of a record. The field numbers are above those of telemetry records, because the
 /// `corten wal` commands decode all records alike.
 #[derive(Message)]
@@ -357,6 +360,42 @@ impl DecisionJournal {
             self.pages.pop_front();
         }
     }
+}
+
+/// Reads the progress that a journal has for its own WAL, without changing it. Blocks.
+pub(super) fn peek_journal(wal: &wal::Wal, name: &str) -> Result<RecoveredDecisions, wal::Error> {
+    let mut recovered = RecoveredDecisions::default();
+    let Some(queue) = wal.find_queue(name) else {
+        return Ok(recovered);
+    };
+    let own_mark = wal.open_counter(name)?.get();
+    let mut last = wal::Position::default();
+    let mut next = Some(queue.first_pending());
+    while let Some(from) = next {
+        let records;
+        (records, next) = queue.peek(from, PEEK_BYTES)?;
+        for record in records {
+            let attributes = JournalAttributes::decode(record.attributes).unwrap_or_default();
+            let (mark, read, decisions) = decode_page(record.payload, &attributes.thresholds);
+            if own_mark == 0 || attributes.mark.unwrap_or(mark) != own_mark {
+                continue;
+            }
+
+            if let Some(stored) = &attributes.outgoing {
+                recovered.outgoing = OutgoingProgress::restore(stored);
+            } else if attributes.mark.is_some() {
+                recovered.sent.extend(decode_sent(attributes.sent));
+            } else {
+                recovered.done = std::mem::replace(&mut last, read);
+                recovered.undone = decisions.iter().map(|(id, _)| *id).collect();
+                let negative = decisions.iter().filter(|(_, it)| !it.is_sampled);
+                let evaluated = negative.map(|(id, _)| (*id, (read, 0)));
+                recovered.evaluated.extend(evaluated);
+                recovered.decisions.extend(decisions);
+            }
+        }
+    }
+    Ok(recovered)
 }
 
 fn encode_page(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecision)]) -> Bytes {

@@ -47,6 +47,11 @@ impl OutgoingProgress {
         self.pending.contains(&sequence)
     }
 
+    /// Whether an earlier run has acknowledged an outgoing record.
+    pub(super) fn is_acknowledged(&self, position: wal::Position) -> bool {
+        position.sequence() <= self.until && !self.pending.contains(&position.sequence())
+    }
+
     /// Records an acknowledgement. Those of other records are ignored.
     pub(super) fn acknowledge(&mut self, position: wal::Position) {
         if self.pending.remove(&position.sequence()) {
