@@ -15,7 +15,7 @@ use super::pipeline::{Component, UNMARKED};
 ///
 /// | Component | First part | Second part |
 /// |---|---|---|
-/// | Tail sampling | A span that no policy samples | An error span |
+/// | Tail sampling | An error span, or one that no policy samples | The other one |
 /// | Service graph | The client span | The server span |
 /// | Aggregation | A counter's baseline | An increase by one |
 #[derive(Clone, Copy)]
@@ -93,9 +93,15 @@ impl ItemBatch {
 
     fn spans(&self, part: Part) -> Value {
         let span = |(number, index): (u64, u64)| {
-            let (kind, parent, status) = match index {
-                0 => ("SPAN_KIND_CLIENT", "", "STATUS_CODE_UNSET"),
-                _ => ("SPAN_KIND_SERVER", "0000000000000001", "STATUS_CODE_ERROR"),
+            let (kind, parent) = match index {
+                0 => ("SPAN_KIND_CLIENT", ""),
+                _ => ("SPAN_KIND_SERVER", "0000000000000001"),
+            };
+            // A stop samples a trace that starts with its error, so the other span needs the decision.
+            let status = if index == number % 2 {
+                "STATUS_CODE_ERROR"
+            } else {
+                "STATUS_CODE_UNSET"
             };
             let span = json!({
                 "traceId": format!("{number:032x}"),
