@@ -50,7 +50,9 @@ impl ComponentContext {
         headers.includes_all |= name.is_none();
         headers.names.extend(name.map(str::to_ascii_lowercase));
     }
+}
 
+impl ComponentPort {
     /// The metadata of a batch that identifies its sender, or that a later component reads.
     pub(crate) fn needed_metadata(&self, context: &BatchContext) -> RequestMetadata {
         // Clients cannot send a name that starts with a colon.
@@ -68,7 +70,7 @@ impl ComponentContext {
 
         let mut readers = Vec::new();
         let mut visited = HashSet::new();
-        let mut outputs = live_links(&self.port.headers.outputs);
+        let mut outputs = live_links(&self.headers.outputs);
         while let Some(ports) = outputs.pop() {
             for port in ports
                 .iter()
@@ -116,10 +118,10 @@ mod tests {
             metadata: RequestMetadata::new(pairs.map(|(name, value)| (name.into(), value.into()))),
             ..BatchContext::default()
         };
-        let needed = sampler.needed_metadata(&context);
+        let needed = sampler.input().needed_metadata(&context);
         assert_eq!(needed.iter().collect::<Vec<_>>(), pairs[1..]);
 
         filter.declare_header(None);
-        assert_eq!(sampler.needed_metadata(&context), context.metadata);
+        assert_eq!(sampler.input().needed_metadata(&context), context.metadata);
     }
 }

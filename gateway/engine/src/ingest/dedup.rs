@@ -49,18 +49,29 @@ pub(super) fn has_dated_deltas(body: &[u8]) -> bool {
 ///
 /// The key of metrics also covers the client's address. Replicas that align their timestamps can
 /// send equal deltas, which `k8sattributes` later distinguishes by that address. Spans have IDs.
-pub(super) fn fast_request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
-    hash_request(component, batch, true)
+///
+/// `headers` are those that affect the data. Others, such as `grpc-timeout`, differ in each attempt.
+pub(super) fn fast_request_key(
+    component: &str,
+    batch: &Batch,
+    headers: &RequestMetadata,
+) -> Option<wal::RequestKey> {
+    hash_request(component, batch, headers, true)
 }
 
 /// The key for a configured window. The WAL of an earlier version holds these keys.
 pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
-    hash_request(component, batch, false)
+    hash_request(component, batch, &batch.context.metadata, false)
 }
 
 /// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
 /// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
-fn hash_request(component: &str, batch: &Batch, is_default: bool) -> Option<wal::RequestKey> {
+fn hash_request(
+    component: &str,
+    batch: &Batch,
+    headers: &RequestMetadata,
+    is_default: bool,
+) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
@@ -81,7 +92,7 @@ fn hash_request(component: &str, batch: &Batch, is_default: bool) -> Option<wal:
     add(component.as_bytes());
     add(batch.signal().as_str().as_bytes());
     add(batch.context.tenant.as_str().as_bytes());
-    for (name, value) in batch.context.metadata.iter() {
+    for (name, value) in headers.iter() {
         add(name.as_bytes());
         add(value.as_bytes());
     }
@@ -184,12 +195,16 @@ mod tests {
         assert_ne!(key(Some(1), "t", "h", "shard"), first);
     }
 
+    fn default_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+        fast_request_key(component, batch, &batch.context.metadata)
+    }
+
     #[test]
     fn equal_deltas_of_two_clients_are_not_duplicates_by_default() {
         let key = |signal, host: u8| {
             let mut batch = otlp_batch(signal, "t", "h", "body");
             batch.context.client = Some([10, 0, 0, host].into());
-            fast_request_key("a", &batch)
+            default_key("a", &batch)
         };
         assert_eq!(key(Signal::Metrics, 1), key(Signal::Metrics, 1));
         assert_ne!(key(Signal::Metrics, 1), key(Signal::Metrics, 2));
@@ -199,7 +214,7 @@ mod tests {
     #[test]
     fn only_identical_requests_have_the_same_key() {
         let first = request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
-        let fast = fast_request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
+        let fast = default_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
         assert!(first.is_some() && fast.is_some());
         assert_eq!(
             first,
@@ -214,7 +229,7 @@ mod tests {
             ("a", otlp_batch(Signal::Logs, "t", "hb", "ody")),
         ] {
             assert_ne!(request_key(component, &batch), first);
-            assert_ne!(fast_request_key(component, &batch), fast);
+            assert_ne!(default_key(component, &batch), fast);
         }
         let mut own = otlp_batch(Signal::Logs, "t", "h", "body");
         own.context.own = true;

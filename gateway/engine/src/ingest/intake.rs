@@ -280,6 +280,7 @@ impl Intake {
         let tenant = batch.context.tenant.clone();
         let bytes = batch.payload.uncompressed_bytes();
         batch.context.path_hash = xxh3_64(self.component.as_bytes());
+        batch.context.generation = self.gate.generation();
         batch.context.held_by =
             (self.backpressure != Backpressure::Retry).then(|| self.component.clone());
         // Held until the response, so that data in flight stays within the memory budget.
@@ -379,7 +380,8 @@ impl Intake {
         match self.services.deduplication() {
             DeduplicationScope::All => dedup::request_key(&self.component, batch),
             DeduplicationScope::Counted if self.is_counted(batch) => {
-                dedup::fast_request_key(&self.component, batch)
+                let headers = self.port.upgrade()?.needed_metadata(&batch.context);
+                dedup::fast_request_key(&self.component, batch, &headers)
             }
             DeduplicationScope::Counted | DeduplicationScope::RequestIds => None,
         }

@@ -398,7 +398,7 @@ impl InputBacklog {
             return context.clone();
         }
         BatchContext {
-            metadata: self.ctx.needed_metadata(context),
+            metadata: self.ctx.input().needed_metadata(context),
             ..context.clone()
         }
     }

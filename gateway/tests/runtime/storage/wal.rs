@@ -117,7 +117,10 @@ async fn only_retries_that_would_inflate_a_total_are_deduplicated_by_default() {
         let (sampled, plain, away) = (free[0], free[1], free[2]);
         let configuration = format!(
             r#"otelcol.receiver.otlp "sampled" {{
-                http {{ endpoint = "{sampled}" }}
+                http {{
+                    endpoint = "{sampled}"
+                    include_metadata = true
+                }}
                 output {{ traces = [otelcol.processor.tail_sampling.all.input] }}
             }}
             otelcol.processor.tail_sampling "all" {{
@@ -149,8 +152,8 @@ async fn only_retries_that_would_inflate_a_total_are_deduplicated_by_default() {
         let mut expected = 0;
         for (receiver, signal, body, is_duplicate) in &requests {
             let (address, path) = (free[*receiver].to_string(), format!("/v1/{signal}"));
-            let json = [("content-type", "application/json")];
-            for _ in 0..2 {
+            for id in ["first", "second"] {
+                let json = [("content-type", "application/json"), ("x-request-id", id)];
                 let body = body.to_string();
                 let response =
                     test_support::http_request(&address, Method::POST, &path, &json, body);
