@@ -57,10 +57,10 @@ pub use queue_key::{
     set_aside_name,
 };
 pub(crate) use queue_key::{is_revisions_name, revisions_name};
-pub use revision::{PeerRevision, Revision, RevisionId, UNLOADABLE_REVISION};
 pub(crate) use revision::{
-    PinnedProcessor, RevisionHop, RevisionHops, copy_marks, unmarked_attributes,
+    GenerationEnd, PinnedProcessor, RevisionHop, RevisionHops, copy_marks, unmarked_attributes,
 };
+pub use revision::{GraphGeneration, PeerRevision, Revision, RevisionId, UNLOADABLE_REVISION};
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
 pub(crate) use tenant_labels::TenantLabels;
@@ -150,6 +150,9 @@ pub struct BatchContext {
     /// The processors and outputs to use instead of the running ones, for data that has waited in a
     /// queue.
     pub revision: Option<Arc<Revision>>,
+    /// The graph whose components have routed the batch so far, if it has queues. It is not stored
+    /// in the WAL.
+    pub generation: Option<Arc<GraphGeneration>>,
 }
 
 impl BatchContext {

@@ -147,6 +147,36 @@ pub struct Revision {
     hops: ArcSwapOption<RevisionHops>,
 }
 
+/// A graph between two of its changes.
+#[derive(Debug, Default)]
+pub struct GraphGeneration(OnceLock<GenerationEnd>);
+
+/// What the change that ends a generation replaces.
+#[derive(Debug)]
+pub(crate) struct GenerationEnd {
+    /// Instances from this number on belong to later generations.
+    pub(crate) first_new_instance: u64,
+    /// By the ID of the component that has the queue.
+    pub(crate) revisions: HashMap<Arc<str>, Arc<Revision>>,
+}
+
+impl GraphGeneration {
+    pub(crate) fn end(&self, end: GenerationEnd) {
+        self.0.get_or_init(|| end);
+    }
+
+    /// Whether an instance was created after this generation.
+    pub(crate) fn precedes(&self, instance: u64) -> bool {
+        let end = self.0.get();
+        end.is_some_and(|end| instance >= end.first_new_instance)
+    }
+
+    /// The revision that a component had in this generation, if that has been replaced.
+    pub(crate) fn replaced_revision(&self, component: &str) -> Option<Arc<Revision>> {
+        self.0.get()?.revisions.get(component).cloned()
+    }
+}
+
 /// The components of a revision, by ID.
 pub(crate) type RevisionHops = HashMap<Arc<str>, Arc<RevisionHop>>;
 

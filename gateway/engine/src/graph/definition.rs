@@ -406,10 +406,11 @@ impl<C: Component> ErasedArguments for DecodedArguments<C> {
     fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError> {
         let recorder = Arc::new(OutputRecorder::default());
         let outputs = Arc::downgrade(&recorder);
+        let gate = ctx.reload_gate().clone();
         let component = C::build(self.0.clone(), ComponentContext { outputs, ..ctx })?;
         Ok(Arc::new(BuiltComponent(
             Arc::new(component),
-            Some(recorder.finish()),
+            Some(recorder.finish(gate)),
         )))
     }
 

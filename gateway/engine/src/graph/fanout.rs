@@ -59,6 +59,7 @@ impl Fanout {
         }
         let origin = Arc::new(OutputOrigin {
             port: ctx.port.clone(),
+            instance: ctx.publisher.instance(),
             name,
             signal,
         });
@@ -88,8 +89,11 @@ impl Fanout {
 }
 
 impl Consumer for Fanout {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         if let Some(origin) = &self.origin {
+            // From a new instance on, the batch follows the new graph.
+            let generation = &mut batch.context.generation;
+            generation.take_if(|generation| generation.precedes(origin.instance));
             origin.port.publish_output(&batch);
             if let Some(revision) = &batch.context.revision {
                 match revision.hop(origin.port.id()) {

@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
 use parking_lot::{Mutex, RwLock};
 use tokio::{
     sync::watch,
@@ -28,6 +29,7 @@ use tokio::{
 };
 
 use super::{RemovedReaders, TargetSupply, builder::RETENTION_MAX};
+use crate::batch::GraphGeneration;
 
 /// What a log reader reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +135,8 @@ pub struct ReloadGate {
     pub(super) attempts: watch::Sender<()>,
     /// Held from the reader's start until it has taken over the open files that it needs.
     adoption: Mutex<Option<AdoptionToken>>,
+    /// The last generation of the graph that had this instance of a source.
+    generation: ArcSwapOption<GraphGeneration>,
 }
 
 impl ReloadGate {
@@ -142,7 +146,16 @@ impl ReloadGate {
             state: watch::Sender::default(),
             attempts: watch::Sender::default(),
             adoption: Mutex::default(),
+            generation: ArcSwapOption::empty(),
         }
+    }
+
+    pub(crate) fn generation(&self) -> Option<Arc<GraphGeneration>> {
+        self.generation.load_full()
+    }
+
+    pub(super) fn set_generation(&self, generation: Option<Arc<GraphGeneration>>) {
+        self.generation.store(generation);
     }
 
     /// Continues where the gate of the reader's previous instance is.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{ComponentPort, supervise::ComponentTask};
+use super::{ComponentPort, ReloadGate, supervise::ComponentTask};
 
 type OutputPorts = [Arc<ComponentPort>];
 
@@ -21,10 +21,11 @@ impl OutputRecorder {
         self.0.lock().push((name, Arc::downgrade(ports)));
     }
 
-    pub(super) fn finish(&self) -> InstanceLinks {
+    pub(super) fn finish(&self, gate: Arc<ReloadGate>) -> InstanceLinks {
         InstanceLinks {
             outputs: std::mem::take(&mut *self.0.lock()),
             leases: watch::Sender::default(),
+            gate,
         }
     }
 }
@@ -33,9 +34,21 @@ pub(super) struct InstanceLinks {
     outputs: Vec<NamedOutput>,
     /// Has one receiver per lease.
     leases: watch::Sender<()>,
+    gate: Arc<ReloadGate>,
+}
+
+impl Drop for InstanceLinks {
+    fn drop(&mut self) {
+        // Reload state can keep the gate, and a generation keeps earlier processors running.
+        self.gate.set_generation(None);
+    }
 }
 
 impl InstanceLinks {
+    pub(super) fn gate(&self) -> &ReloadGate {
+        &self.gate
+    }
+
     pub(super) fn outputs(&self) -> impl Iterator<Item = (&'static str, Arc<OutputPorts>)> {
         let outputs = self.outputs.iter();
         outputs.filter_map(|(name, ports)| Some((*name, ports.upgrade()?)))

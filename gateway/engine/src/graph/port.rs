@@ -329,6 +329,7 @@ fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
         let mut copy = batch.clone();
         copy.context.reservation = None;
         copy.context.revision = None;
+        copy.context.generation = None;
         // An error means that the last subscriber has just left.
         let _ = subscribers.send(copy);
     }

@@ -12,6 +12,7 @@
 mod assemble;
 mod capture;
 mod format;
+mod generation;
 mod last_block;
 mod rebuild;
 mod store;
@@ -20,6 +21,7 @@ mod text;
 
 pub(super) use capture::{CapturedRevision, GraphView};
 pub(super) use format::FormatFlag;
+pub(super) use generation::GenerationChange;
 pub(super) use last_block::{LastBlock, RemovedComponent};
 pub(super) use rebuild::RevisionBuilder;
 pub(crate) use store::read_revision_texts;

@@ -16,6 +16,8 @@ use crate::batch::Signal;
 #[derive(Debug)]
 pub(super) struct OutputOrigin {
     pub(super) port: Arc<ComponentPort>,
+    /// The number of the component's instance.
+    pub(super) instance: u64,
     /// Distinguishes it from the component's other outputs.
     pub(super) name: &'static str,
     /// `None` if the component has only one kind of output.

@@ -18,6 +18,7 @@ use crate::graph::{
     gate::GateRegistry,
     node::GraphNode,
     plan::BlockKind,
+    revision::GenerationChange,
 };
 use crate::net::listener::ReservedSockets;
 
@@ -125,8 +126,10 @@ impl Engine {
                 }
                 sockets.commit();
                 state.files = files;
+                let generation = GenerationChange::begin(&state.nodes, &prepared, &revisions);
                 self.install_revisions(revisions);
                 let summary = self.swap_with_readers(&mut state, prepared, is_configuration);
+                generation.finish(&state.nodes);
                 let resumed = pause.map(|pause| pause.end(&state.nodes, &summary));
                 drop(state);
                 OptionFuture::from(resumed).await;

@@ -36,6 +36,12 @@ pub(in crate::graph) struct CapturedRevision {
 }
 
 impl CapturedRevision {
+    /// The component's revisions, if this one replaces another.
+    pub(super) fn changed_table(&self) -> Option<&Arc<QueueRevisions>> {
+        let current = self.table.current();
+        (!current.is_empty() && current != self.revision).then_some(&self.table)
+    }
+
     pub(in crate::graph) fn install(self, loader: &Arc<RevisionLoader>) {
         self.table.install(self.revision, &self.port, loader);
     }

@@ -228,7 +228,7 @@ impl QueueRevisions {
     }
 
     /// The revision under which a batch with this context is queued. Data from an earlier queue
-    /// stays with the configuration that it had there.
+    /// stays with the configuration that it had there, and other data with the one that routed it.
     pub fn for_input(&self, context: &BatchContext) -> Arc<Revision> {
         let inherited = context.revision.as_ref().and_then(|revision| {
             if *revision.component() == self.component {
@@ -236,7 +236,10 @@ impl QueueRevisions {
             }
             revision.hop(&self.component).ok()??.queue.clone()
         });
-        inherited.unwrap_or_else(|| self.current())
+        let generation = context.generation.as_ref();
+        inherited
+            .or_else(|| generation?.replaced_revision(&self.component))
+            .unwrap_or_else(|| self.current())
     }
 
     /// Stages a record under the revision [for its context](Self::for_input).
@@ -465,6 +468,11 @@ impl QueueRevisions {
         state.current = revision;
         self.prune(&mut state);
         self.start_pruning(&mut state);
+    }
+
+    /// Releases the earlier revisions that have no data, without waiting for the periodic check.
+    pub(super) fn release_finished(&self) {
+        self.prune(&mut self.state.lock());
     }
 
     /// Releases all revisions after the component with this port has stopped.
