@@ -12,6 +12,10 @@ use protos::otlp::{
     trace::v1::{ResourceSpans, ScopeSpans, Span},
 };
 use test_support::{Gateway, capture, corten, free_address, http_request, loki::Loki, until};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
 const CARD: &str = "4111111111111111";
 const HMAC_KEY: &str = "0123456789abcdef-literal-hmac-key";
@@ -76,6 +80,31 @@ fn hmac_redaction(blocked: &str) -> String {
         }}
         "#
     )
+}
+
+/// A request with a span of the one trace that all tests use.
+fn span_request(name: &str) -> Vec<u8> {
+    let value = Some(Value::StringValue(CARD.to_owned()));
+    let span = Span {
+        trace_id: vec![1; 16],
+        span_id: rand::random::<u64>().to_be_bytes().to_vec(),
+        name: name.to_owned(),
+        attributes: vec![KeyValue {
+            key: "card".to_owned(),
+            value: Some(AnyValue { value }),
+            ..KeyValue::default()
+        }],
+        ..Span::default()
+    };
+    let scope_spans = vec![ScopeSpans {
+        spans: vec![span],
+        ..ScopeSpans::default()
+    }];
+    let resource_spans = vec![ResourceSpans {
+        scope_spans,
+        ..ResourceSpans::default()
+    }];
+    ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
 /// Counts the occurrences of a text in the files of a directory.
@@ -205,29 +234,8 @@ impl TracePipeline {
         assert_eq!(status, 200, "{text}");
     }
 
-    /// Sends a span of the one trace that all tests use.
     async fn send(&self, name: &str) {
-        let value = Some(Value::StringValue(CARD.to_owned()));
-        let span = Span {
-            trace_id: vec![1; 16],
-            span_id: rand::random::<u64>().to_be_bytes().to_vec(),
-            name: name.to_owned(),
-            attributes: vec![KeyValue {
-                key: "card".to_owned(),
-                value: Some(AnyValue { value }),
-                ..KeyValue::default()
-            }],
-            ..Span::default()
-        };
-        let scope_spans = vec![ScopeSpans {
-            spans: vec![span],
-            ..ScopeSpans::default()
-        }];
-        let resource_spans = vec![ResourceSpans {
-            scope_spans,
-            ..ResourceSpans::default()
-        }];
-        let body = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
+        let body = span_request(name);
         let headers = [("content-type", "application/x-protobuf")];
         let response = http_request(&self.receiver, Method::POST, "/v1/traces", &headers, body);
         assert_eq!(response.await.unwrap().0, 200);
@@ -262,6 +270,63 @@ async fn reload_that_moves_the_masking_masks_each_span_once() {
         pipeline.arrived(2).await,
         ["out new in front", "out old masked"]
     );
+}
+
+#[tokio::test]
+async fn request_in_flight_keeps_the_masking_that_a_reload_moves() {
+    let mut pipeline = TracePipeline::new().await;
+    pipeline.restart(&masked_after_sampler()).await;
+    let body = span_request("late");
+    let head = format!(
+        "POST /v1/traces HTTP/1.1\r\nhost: test\r\ncontent-type: application/x-protobuf\r\n\
+         expect: 100-continue\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    let mut client = TcpStream::connect(&pipeline.receiver).await.unwrap();
+    client.write_all(head.as_bytes()).await.unwrap();
+    let mut interim = [0; 25];
+    client.read_exact(&mut interim).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
+
+    let moved = mask_with(r#""in front""#, FIRST)
+        + &sampler("first", RELEASE, OUT)
+        + "otelcol.exporter.debug \"added\" { }\n";
+    let finish_request = async {
+        let added = pipeline
+            .gateway()
+            .until("/api/v0/web/components", "debug.added");
+        added.await.unwrap();
+        client.write_all(&body).await.unwrap();
+        let mut status = [0; 12];
+        client.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    };
+    tokio::join!(pipeline.reload(MASK, &moved), finish_request);
+    assert_eq!(pipeline.arrived(1).await, ["out late masked"]);
+}
+
+#[tokio::test]
+async fn unset_variable_of_a_removed_processor_makes_dead_letters() {
+    let replacement = mask_with(r#"sys.env("REPLACEMENT")"#, OUT);
+    let blocks = sampler("first", HOLD, MASK) + &replacement;
+    let mut pipeline = TracePipeline::new().await;
+    let configuration = pipeline.configuration(FIRST, &blocks);
+    let environment = [("REPLACEMENT", "masked")];
+    let gateway = Gateway::start_in(
+        pipeline.directory.path(),
+        &configuration,
+        FLAGS,
+        &environment,
+    )
+    .await;
+    pipeline.gateway = Some(gateway.unwrap());
+    pipeline.send("old").await;
+
+    pipeline.restart(&sampler("first", RELEASE, OUT)).await;
+    let cause = "REPLACEMENT, which is no longer set";
+    let letters = pipeline.gateway().until("/api/v0/dead-letters", cause);
+    letters.await.unwrap();
+    assert!(pipeline.arrived.lock().is_empty());
 }
 
 #[tokio::test]

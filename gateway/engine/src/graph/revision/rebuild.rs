@@ -6,7 +6,11 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use prost::Message;
-use syntax::{Diagnostics, Evaluator, Object, Severity, SourceFile, Value};
+use syntax::{
+    Diagnostics, Evaluator, Object, Severity, SourceFile, Value,
+    ast::Body,
+    stdlib::{Environment, System},
+};
 
 use super::{
     DataRole,
@@ -47,6 +51,8 @@ pub(in crate::graph) enum RebuildError {
     RemovedReference(String, String),
     #[error("{1} of {0} was not stored, and the configuration no longer has it")]
     RemovedArgument(String, String),
+    #[error("{0} reads the environment variable {1}, which is no longer set")]
+    RemovedVariable(String, String),
     #[error("{0}: {1}")]
     InvalidBlock(String, String),
 }
@@ -258,6 +264,9 @@ impl RevisionBuilder<'_> {
         else {
             return Err(RebuildError::InvalidText);
         };
+        if let Some(name) = self.find_removed_variable(&parsed.body) {
+            return Err(RebuildError::RemovedVariable(block.id.clone(), name));
+        }
         let planned = PlannedNode {
             id: block.id.as_str().into(),
             kind: BlockKind::Component(definition),
@@ -293,6 +302,22 @@ impl RevisionBuilder<'_> {
             task: None,
         };
         Ok((planned, slot.health, runtime))
+    }
+
+    /// A required environment variable that is not set, unless the running configuration also does
+    /// without it. It would evaluate to an empty string, such as a pattern that masks nothing.
+    fn find_removed_variable(&self, body: &Body) -> Option<String> {
+        let required = |body: &Body| -> Vec<String> {
+            let variables = syntax::variables(body).into_iter();
+            variables.map(|(_, name)| name).collect()
+        };
+        let is_current = |name: &String| {
+            let mut nodes = self.running.values();
+            nodes.any(|node| required(&node.planned.block.body).contains(name))
+        };
+        required(body)
+            .into_iter()
+            .find(|name| System.variable(name).is_none() && !is_current(name))
     }
 
     /// The references and the withheld arguments of a block.
