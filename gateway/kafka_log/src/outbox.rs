@@ -19,6 +19,7 @@ use crate::{
     copies::{self, MOVED},
     log::family_of,
     reader::BACKOFF,
+    revisions,
     topic::LogTopic,
 };
 
@@ -214,6 +215,19 @@ impl OutboxWriter {
         let current = self.log.topic_of(&self.destination);
         if !current.is_some_and(|current| Arc::ptr_eq(&current, topic)) {
             return Ok(Duration::ZERO);
+        }
+
+        let unpublished =
+            revisions::find_unpublished(&self.log, entries.iter().map(|entry| &entry.record));
+        if topic.feeds_sampler && !unpublished.is_empty() {
+            let publish = Box::pin(revisions::publish(
+                &self.log,
+                &self.destination,
+                unpublished,
+            ));
+            if !matches!(self.stop.run_until_cancelled(publish).await, Some(Ok(()))) {
+                return Ok(BACKOFF);
+            }
         }
 
         let mut messages = Vec::new();
