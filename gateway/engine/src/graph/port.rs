@@ -134,6 +134,12 @@ impl ComponentPort {
         }
     }
 
+    /// Keeps the component running after a reload has removed it, as a batch in flight does, until
+    /// the result is dropped. It does not delay a shutdown.
+    pub fn delay_removal(&self) -> Arc<()> {
+        self.in_flight.clone()
+    }
+
     /// Whether another component has queued data for this one.
     pub(super) fn is_held(&self) -> bool {
         Arc::strong_count(&self.holds) > 1

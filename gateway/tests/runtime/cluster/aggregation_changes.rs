@@ -309,10 +309,17 @@ async fn gauge_stops_counting_the_inputs_of_a_node_that_has_removed_the_componen
 
     cluster.set_configuration(&unrouted(pipeline(EXPORTER, "")));
     request_reload(&nodes[0].admin.to_string()).await;
-    until("no input counts twice", async || {
+    until("each input counts once", async || {
         send_both().await;
-        let values = live_values(&stored);
-        values.len() > GROUPS && values.iter().all(|value| *value == 1.0)
+        live_values(&stored) == [1.0; 2 * GROUPS]
+    })
+    .await;
+
+    request_reload(&nodes[1].admin.to_string()).await;
+    until("only the inputs are live", async || {
+        send_both().await;
+        let live = live_at(&stored, i64::MAX);
+        live.len() == 2 * GROUPS && live.iter().all(|(labels, _)| labels.contains("pod"))
     })
     .await;
 }

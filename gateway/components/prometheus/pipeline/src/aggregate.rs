@@ -188,9 +188,6 @@ impl graph::Component for Component {
         if self.is_removed() {
             // If the component returns, its rules are new.
             Continuity::open(&self.ctx, &[])?;
-            if self.transfer.is_some() {
-                Box::pin(aggregator.report_removal()).await;
-            }
         }
         Ok(())
     }
@@ -221,6 +218,11 @@ impl Component {
     fn is_removed(&self) -> bool {
         let configured = self.ctx.services().configured();
         configured.generation() > 0 && !configured.contains(self.ctx.id())
+    }
+
+    /// Whether it is removed, and no other member can send it more input.
+    fn is_retired(&self) -> bool {
+        self.is_removed() && !self.state.census.has_peer_rules()
     }
 
     /// Queues the matched series and forwards the others, in the source's commit.

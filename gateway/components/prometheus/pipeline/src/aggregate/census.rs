@@ -18,11 +18,14 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use support::clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Aggregator, TICK, continuity::Continuity, journal, presence::Presence};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a removed component waits for the last input of the other members.
+const LAST_INPUT_WAIT: Duration = Duration::from_secs(5);
 
 /// How long a change is kept, in milliseconds. The longest window has closed by then.
 const CHANGE_RETENTION: i64 = 3 * 60 * 60 * 1000;
@@ -134,6 +137,13 @@ impl RuleCensus {
         partial.map(|(rule, _)| *rule).collect()
     }
 
+    /// Whether another member has a rule, and so may send input for this node's groups.
+    pub(super) fn has_peer_rules(&self) -> bool {
+        let has_rules =
+            |it: &MemberRules| matches!(it, MemberRules::Reported(rules) if !rules.is_empty());
+        self.0.lock().members.values().any(has_rules)
+    }
+
     fn record(&self, member: &str, rules: MemberRules) {
         self.0.lock().members.insert(member.to_owned(), rules);
     }
@@ -184,7 +194,16 @@ pub(super) async fn track_members(runtime: &Arc<StatefulRuntime<Aggregator>>) {
     // The members that have this instance's rules, and report changes of their own.
     let mut informed = BTreeSet::new();
     let mut removed_at = census.changes().removed_at.clone();
+    // The ring includes this node even without the component, so its groups have no other owner.
+    let mut removal_delay = None;
+    let mut needed_at = Instant::now();
     loop {
+        if !aggregator.component.is_retired() {
+            needed_at = Instant::now();
+            removal_delay.get_or_insert_with(|| ctx.input().delay_removal());
+        }
+        removal_delay.take_if(|_| needed_at.elapsed() > LAST_INPUT_WAIT);
+
         let peers = cluster.active_peers();
         informed.retain(|member| peers.contains(member));
         if census.replace_own(aggregator.applied_rules()) {
@@ -220,19 +239,12 @@ pub(super) async fn track_members(runtime: &Arc<StatefulRuntime<Aggregator>>) {
 }
 
 impl Aggregator {
-    /// A removed component applies no rule, but runs for as long as other members send it input.
+    /// A removed component applies no rule, but runs until it [is retired](super::Component::is_retired).
     fn applied_rules(&self) -> RuleIds {
         if self.component.is_removed() {
             return RuleIds::new();
         }
         self.component.rules.ids().iter().copied().collect()
-    }
-
-    /// Informs the other members, because a removed component can stop before its next round.
-    pub(super) async fn report_removal(&self) {
-        let peers = self.component.ctx.services().cluster().active_peers();
-        let calls = Vec::from_iter(peers.iter().map(|peer| self.exchange_rules(peer)));
-        join_all(calls).await;
     }
 
     /// Returns `None` if the member did not respond.

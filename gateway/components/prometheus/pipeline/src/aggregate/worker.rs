@@ -384,14 +384,14 @@ impl TenantWorker {
         };
     }
 
-    /// A removed component gets no more input, so it closes its windows at once.
+    /// A retired component gets no more input, so it closes its windows at once.
     fn plan_stop(&mut self, aggregator: &Aggregator, step: &mut Step) {
         self.store.refresh(aggregator, step);
         self.plan = FlushPlan {
             to_save: self.batch_all(),
             ..FlushPlan::default()
         };
-        if aggregator.component.is_removed()
+        if aggregator.component.is_retired()
             && step.is_caught_up()
             && let Some((placement, lease)) = aggregator.placement()
         {
@@ -411,7 +411,7 @@ impl TenantWorker {
         let component = &aggregator.component;
         aggregator.record_aggregation(placement);
         let mut changes = component.state.census.changes();
-        if component.is_removed() {
+        if component.is_retired() {
             Arc::make_mut(&mut changes).is_component_removed = true;
         }
         let table = &mut self.store.table;
