@@ -87,7 +87,7 @@ impl RecentSeries {
     pub async fn save_at_shutdown(&self) {
         let Some(path) = self
             .file()
-            .filter(|_| self.services.shutdown().is_draining())
+            .filter(|_| self.services.shutdown().limits().is_some())
         else {
             return;
         };
