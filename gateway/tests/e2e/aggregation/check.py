@@ -151,12 +151,15 @@ def pods(testbed: Testbed) -> None:
     time.sleep(DELAY + 2 * SCRAPE_INTERVAL)
     pipeline.finish()
 
-    check_windows(raw, aggregated, window_ends(pipeline.started, failover))
+    ends = window_ends(pipeline.started, failover)
+    check_windows(raw, aggregated, ends)
     assert check_totals(raw, aggregated) == 0
     count = 'count({__name__=~"app_[a-z_]+"})'
     assert raw.value(count) == PODS * aggregated.value(count)
     median = "histogram_quantile(0.5, sum by (le) (rate(app_latency_bucket[1m])))"
-    assert math.isclose(raw.value(median), aggregated.value(median), rel_tol=0.05)
+    # At the current time, the range would hold different samples, because the outputs trail by the delay.
+    medians = raw.value(median, ends[-1]), aggregated.value(median, ends[-1])
+    assert math.isclose(*medians, rel_tol=0.05), medians
 
     assert aggregated.value("batch_items_total") == sum(jobs)
     assert aggregated.value("histogram_count(batch_duration)") == sum(jobs)
