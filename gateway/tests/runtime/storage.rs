@@ -12,5 +12,6 @@ mod queues;
 mod releases;
 mod revisions;
 mod sizing;
+mod span_counts;
 mod stores;
 mod wal;

@@ -226,7 +226,10 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
         step: &mut Step,
     ) -> Result<(), ComponentError> {
         let QueuedRecord { entry, context, .. } = &record;
-        if counts.revisions.first() != Some(&record.revision) {
+        // A record can be counted and not acknowledged, after a reload or a crash. It must not select
+        // its revision, because the aggregate can hold the unflushed counts of a later one.
+        let is_new = entry.position > counts.counted;
+        if is_new && counts.revisions.first() != Some(&record.revision) {
             if !counts.unflushed.is_empty() {
                 counts.is_backed_up = step.refusal().is_some();
                 self.emit(counts, step);
@@ -236,17 +239,17 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
         }
 
         let now = self.now(counts);
-        counts
-            .aggregate
-            .select_revision(number_of(&record.revision), now);
+        if is_new {
+            let revision = number_of(&record.revision);
+            counts.aggregate.select_revision(revision, now);
+        }
         if mem::take(&mut counts.is_silent) {
             // The result is empty. It keeps the next delta from spanning the silence.
             counts.aggregate.flush(now);
             counts.ticks.resume();
         }
 
-        // A record can be counted and not acknowledged, after a reload or a crash.
-        if entry.position > counts.counted {
+        if is_new {
             counts.own |= context.own;
             counts.metadata = Some(match counts.metadata.take() {
                 Some(common) if common != context.metadata => common.in_common(&context.metadata),
