@@ -36,6 +36,7 @@ pub mod fluent;
 pub mod influx;
 pub mod jaeger;
 pub mod json;
+pub mod large_integers;
 mod latest;
 pub mod lenient;
 mod log;

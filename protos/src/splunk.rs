@@ -14,6 +14,7 @@ use opentelemetry_proto::tonic::{
 use crate::{
     Budget, Signal,
     json::{JsonError, JsonParser},
+    large_integers::exceeds_int64,
     lenient::{self, SECOND},
     translate::{ElementCounter, FormatError, RequestBuilder, attribute, limit_nesting},
 };
@@ -536,6 +537,7 @@ fn read_value(
             let text = parser.number()?;
             match text.parse() {
                 Ok(number) => Value::IntValue(number),
+                Err(_) if exceeds_int64(text) => Value::StringValue(text.to_owned()),
                 Err(_) => Value::DoubleValue(text.parse().unwrap_or(f64::NAN)),
             }
         }
@@ -799,5 +801,17 @@ mod tests {
         };
         let failure = events(Signal::Metrics, body.as_bytes(), &options(), &budget).unwrap_err();
         assert!(FormatError::from(failure).is_memory_limit());
+    }
+
+    #[test]
+    fn large_integers_keep_their_digits() {
+        let body =
+            br#"{"event": "a", "fields": {"b": 9007199254740993, "c": 18446744073709551617}}"#;
+        let found = events(Signal::Logs, body, &options(), &Budget::default()).unwrap();
+        let record = &records(&found.body)[0];
+        assert!(
+            record.ends_with("b=9007199254740993 c=18446744073709551617"),
+            "{record}"
+        );
     }
 }

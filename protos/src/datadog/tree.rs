@@ -10,6 +10,7 @@ use opentelemetry_proto::tonic::common::v1::{
 use crate::{
     Fields, field,
     json::{JsonParser, Problem},
+    large_integers::exceeds_int64,
     msgpack::{MsgpackReader, ValueHeader},
     translate::{ElementCounter, FormatError, limit_nesting},
     varint,
@@ -113,7 +114,7 @@ impl<'a> ValueTree<'a> {
             Self::Bool(value) => Value::BoolValue(*value),
             Self::Int(number) => match i64::try_from(*number) {
                 Ok(number) => Value::IntValue(number),
-                Err(_) => Value::DoubleValue(*number as f64),
+                Err(_) => Value::StringValue(number.to_string()),
             },
             Self::Double(number) => Value::DoubleValue(*number),
             Self::Text(text) => Value::StringValue(text.clone().into_owned()),
@@ -330,6 +331,8 @@ fn read_json<'a>(
             let invalid = parser.error(Problem::Type("a number"));
             let text = parser.number()?;
             let number = text.parse().map(ValueTree::Int).ok();
+            let number =
+                number.or_else(|| exceeds_int64(text).then(|| ValueTree::Text(text.into())));
             let number = number.or_else(|| text.parse().map(ValueTree::Double).ok());
             number.ok_or_else(|| invalid.into())
         }
@@ -368,4 +371,18 @@ fn read_msgpack<'a>(reader: &mut MsgpackReader<'a>, levels: u32) -> Result<Value
             ValueTree::Map(members)
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_beyond_int64_become_strings() {
+        for number in ["18446744073709551615".to_owned(), "7".repeat(40)] {
+            let mut elements = ElementCounter::new(&crate::Budget::default());
+            let tree = ValueTree::json(&number, &mut elements).unwrap();
+            assert_eq!(tree.value(), Some(Value::StringValue(number.clone())));
+        }
+    }
 }

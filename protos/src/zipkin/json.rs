@@ -7,6 +7,7 @@ use opentelemetry_proto::tonic::{common::v1::any_value::Value, trace::v1::span::
 use super::{ZipkinEndpoint, ZipkinSpan, v1::V1Span};
 use crate::{
     json::{JsonParser, Problem},
+    large_integers::exceeds_int64,
     translate::{AttributeMap, ElementCounter, FormatError},
 };
 
@@ -286,7 +287,19 @@ fn numeric_value(text: &str) -> Value {
     let number: f64 = text.parse().unwrap_or_default();
     match text.parse() {
         Ok(whole) => Value::IntValue(whole),
+        Err(_) if exceeds_int64(text) => Value::StringValue(text.to_owned()),
         Err(_) if number.fract() == 0.0 && number.abs() < 9e18 => Value::IntValue(number as i64),
         Err(_) => Value::DoubleValue(number),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_beyond_int64_become_strings() {
+        let number = "18446744073709551617";
+        assert_eq!(numeric_value(number), Value::StringValue(number.to_owned()));
     }
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 pub use autodiscover::{ContainerCondition, apply_hints};
 pub use metadata::{ContainerIndex, ContainerMetadata, FileMetadata, NodeMetadata, container_id};
-use protos::lenient::repair_json;
+use protos::{large_integers::quote_beyond_int64, lenient::repair_json};
 use serde_json::{json, value::RawValue};
 
 use crate::{EntryError, LogEntry, Map, SettingError, Value, settings::OperatorSettings};
@@ -38,7 +38,7 @@ const DEPTH_MAX: usize = 30;
 /// # Errors
 /// If the event is not a JSON object.
 pub fn encode_record(json: &[u8], now: u64) -> Result<Vec<u8>, EntryError> {
-    let event = parse_event(&repair_json(json))
+    let event = parse_event(&quote_beyond_int64(&repair_json(json)))
         .map_err(|error| EntryError::invalid(format!("the event is not a JSON object: {error}")))?;
 
     Ok(encode_event(event, now))

@@ -1,7 +1,9 @@
-//! Parses JSON as Go does, which accepts escapes of lone surrogates.
+//! Parses JSON as Go does, which accepts escapes of lone surrogates. Integers beyond `i64` become
+//! strings.
 
 use std::fmt;
 
+use protos::{large_integers::quote_beyond_int64, lenient::replace_lone_surrogates};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 
 use crate::Value;
@@ -26,7 +28,7 @@ fn deserialize<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
         let message = format!("parsing it needs more than {TREE_BYTES_MAX} bytes of memory");
         return Err(serde_json::Error::io(std::io::Error::other(message)));
     }
-    serde_json::from_str(&protos::lenient::replace_lone_surrogates(text))
+    serde_json::from_str(&quote_beyond_int64(&replace_lone_surrogates(text)))
 }
 
 /// An object without a hash index, for fields that are about to be merged into another map.

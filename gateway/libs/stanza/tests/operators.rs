@@ -57,6 +57,13 @@ fn parsers_extract_fields() {
             json!({"kept": true, "superkey": "superval", "n": 1.0, "o": {"f": 2.5, "l": [3.0]}}),
         ),
         (
+            json!({"type": "json_parser", "parse_to": "body"}),
+            json!(r#"{"n": 1, "l": [1234567890123456789], "u": 18446744073709551615}"#),
+            json!({}),
+            json!({"n": 1.0, "l": [1_234_567_890_123_456_789_i64], "u": "18446744073709551615"}),
+            json!({}),
+        ),
+        (
             json!({"type": "json_parser", "parse_to": "body", "parse_ints": true}),
             json!(r#"{"n": 1, "f": 1.5}"#),
             json!({}),

@@ -16,10 +16,14 @@ const FRACTION_DIGITS_MAX: usize = 17;
 /// The largest exponent that `json_path` still reads as a number.
 const EXPONENT_MAX: u64 = 1022;
 
+/// 2^53, from which several integers round to the same float.
+const INEXACT_INTEGER_MIN: f64 = 9_007_199_254_740_992.0;
+
 /// How numbers are parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum NumberMode {
-    /// As floats, like `from_json`. Overflow is an error.
+    /// As floats, like `from_json`. Overflow is an error. Unlike in Alloy, an integer from 2^53 is
+    /// parsed as with `Exact`.
     Floats,
     /// As integers or floats, like `json_path`. A number that fits neither becomes a string, so a
     /// long ID keeps all its digits.
@@ -222,7 +226,8 @@ impl JsonReader<'_> {
 
         let text = &self.text[start..self.at];
         let float = text.parse::<f64>().unwrap_or(f64::NAN);
-        if self.numbers == NumberMode::Floats {
+        let is_large_integer = whole == self.at && float.abs() >= INEXACT_INTEGER_MIN;
+        if self.numbers == NumberMode::Floats && !is_large_integer {
             return if float.is_finite() {
                 Ok(float.into())
             } else {
@@ -292,18 +297,14 @@ mod tests {
             (r#""\ud83d\ude00""#, "\"😀\"", ""),
             (r#""\ud83d""#, "\"\u{fffd}\"", ""),
             (r#""\ud83d\u0041\udc00""#, "\"\u{fffd}A\u{fffd}\"", ""),
-            (
-                "18446744073709551615",
-                "18446744073709552000",
-                "\"18446744073709551615\"",
-            ),
+            ("18446744073709551615", "\"18446744073709551615\"", ""),
             (
                 "0.123456789012345678",
                 "0.12345678901234568",
                 "\"0.123456789012345678\"",
             ),
             ("1e2", "100", ""),
-            ("9007199254740993", "9007199254740992", "9007199254740993"),
+            ("9007199254740993", "9007199254740993", ""),
         ];
         for (text, floats, exact) in table {
             let shown = |numbers| parse(text, numbers).map(|value| value.to_string());

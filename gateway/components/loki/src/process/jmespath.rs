@@ -3,7 +3,7 @@
 
 mod functions;
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use serde_json::{Map, Value as Json};
 
@@ -642,31 +642,28 @@ fn is_true(json: &Json) -> bool {
     }
 }
 
-/// Compares two values. Numbers compare by value, regardless of notation.
-fn is_equal(left: &Json, right: &Json) -> bool {
-    match (left.as_f64(), right.as_f64()) {
-        (Some(left), Some(right)) => left.total_cmp(&right).is_eq(),
-        _ => left == right,
+/// Orders two numbers by value. Integers are not converted, because large IDs would become equal.
+fn compare_numbers(left: &Json, right: &Json) -> Option<Ordering> {
+    match (left.as_i64(), right.as_i64()) {
+        (Some(left), Some(right)) => Some(left.cmp(&right)),
+        _ => left.as_f64()?.partial_cmp(&right.as_f64()?),
     }
 }
 
+/// Compares two values. Numbers compare by value, regardless of notation.
+fn is_equal(left: &Json, right: &Json) -> bool {
+    compare_numbers(left, right).map_or_else(|| left == right, Ordering::is_eq)
+}
+
 fn compare_values(sign: &str, left: &Json, right: &Json) -> Json {
-    let numbers = (left.as_f64(), right.as_f64());
-    let equal = is_equal(left, right);
-    let (Some(one), Some(other)) = numbers else {
-        return match sign {
-            "==" => Json::Bool(equal),
-            "!=" => Json::Bool(!equal),
-            _ => Json::Null,
-        };
-    };
-    Json::Bool(match sign {
-        "==" => equal,
-        "!=" => !equal,
-        "<" => one < other,
-        "<=" => one <= other,
-        ">" => one > other,
-        _ => one >= other,
+    Json::Bool(match (sign, compare_numbers(left, right)) {
+        ("==", _) => is_equal(left, right),
+        ("!=", _) => !is_equal(left, right),
+        (_, None) => return Json::Null,
+        ("<", Some(order)) => order.is_lt(),
+        ("<=", Some(order)) => order.is_le(),
+        (">", Some(order)) => order.is_gt(),
+        (_, Some(order)) => order.is_ge(),
     })
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use engine::graph::ComponentError;
-use gocompat::{go_json, go_text};
+use gocompat::go_json;
+use protos::large_integers::quote_beyond_int64;
 use regex::Regex;
 use serde_json::{Map, Value as Json};
 use support::ArgumentError;
@@ -109,7 +110,7 @@ impl LineStage for JsonExtractor {
             return true;
         }
 
-        let data = match serde_json::from_str(&go_text::long_numbers(&text)) {
+        let data = match serde_json::from_str(&quote_beyond_int64(&text)) {
             Ok(data @ Json::Object(_)) => data,
             // Go decodes null as an empty object.
             Ok(Json::Null) => Json::Object(Map::new()),

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, fmt};
 
-use gocompat::go_text;
+use protos::large_integers::quote_beyond_int64;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::{Value as Json, value::RawValue};
 
@@ -33,7 +33,7 @@ impl FieldPaths {
             let mut value: Json = if text.starts_with('"') {
                 serde_json::from_str(text).ok()?
             } else {
-                serde_json::from_str(&go_text::long_numbers(text)).ok()?
+                serde_json::from_str(&quote_beyond_int64(text)).ok()?
             };
             for name in &path[1..] {
                 value = value.get_mut(name).map(Json::take).unwrap_or_default();
@@ -78,7 +78,7 @@ mod tests {
             r#"{"a": 1, "b": [2], "a": {"z": 1, "y": 2}}"#,
             r#"{"a": 1234567890123456789012345678901234567890123, "b": "c"}"#,
         ] {
-            let tree: Json = serde_json::from_str(&go_text::long_numbers(text)).unwrap();
+            let tree: Json = serde_json::from_str(&quote_beyond_int64(text)).unwrap();
             let expected = paths.iter().map(|path| path.search(&tree).unwrap());
             assert_eq!(fields.extract(text), Some(expected.collect()), "{text}");
         }

@@ -120,6 +120,8 @@ fn json_keeps_large_numbers_and_tolerates_lone_surrogates() {
         ("e", "12.5"),
         ("f", "0.0000001"),
         ("in.id", "9007199254740993"),
+        ("in.id == `9007199254740992`", "false"),
+        ("to_number(to_string(a))", "1234567890123456789"),
         ("g", "\u{fffd} x"),
     ] {
         let stages = format!(

@@ -234,3 +234,13 @@ fn functions_match_the_collector() {
     }
     assert!(mismatches.is_empty(), "{mismatches}");
 }
+
+#[test]
+fn large_json_integers_keep_their_digits() {
+    assert_eq!(
+        evaluate_value(
+            r#"ParseJSON("[9007199254740991, 9007199254740992, -1234567890123456789, 9223372036854775808, 1e19]")"#
+        ),
+        r#"[f9007199254740991.0,9007199254740992,-1234567890123456789,"9223372036854775808",f1e19]"#
+    );
+}

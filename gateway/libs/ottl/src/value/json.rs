@@ -2,16 +2,23 @@
 
 use std::{borrow::Cow, fmt};
 
-use protos::lenient::replace_lone_surrogates;
+use protos::{
+    large_integers::{fits_double, quote_beyond_int64},
+    lenient::replace_lone_surrogates,
+};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::{MapBuilder, OrderedMap, Value};
 
 impl<'v> Value<'v> {
-    /// As in Go, lone surrogates are accepted, and every number becomes a double unless `parse_ints`
-    /// is set.
+    /// As in Go, lone surrogates are accepted, and integers become doubles unless `parse_ints` is
+    /// set. Those that a double would round keep their digits.
     pub(crate) fn from_json(json: &'v str, parse_ints: bool) -> serde_json::Result<Self> {
-        match replace_lone_surrogates(json) {
+        let repaired = match replace_lone_surrogates(json) {
+            Cow::Borrowed(json) => quote_beyond_int64(json),
+            Cow::Owned(json) => Cow::Owned(quote_beyond_int64(&json).into_owned()),
+        };
+        match repaired {
             Cow::Borrowed(json) => parse_document(json, parse_ints),
             Cow::Owned(json) => parse_document(&json, parse_ints).map(Value::into_owned),
         }
@@ -76,7 +83,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<Value<'de>, E> {
-        Ok(if self.parse_ints {
+        Ok(if self.parse_ints || !fits_double(number) {
             Value::Int(number)
         } else {
             Value::Double(number as f64)
@@ -86,7 +93,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     fn visit_u64<E: Error>(self, number: u64) -> Result<Value<'de>, E> {
         match i64::try_from(number) {
             Ok(number) => self.visit_i64(number),
-            Err(_) => self.visit_f64(number as f64),
+            Err(_) => Ok(number.to_string().into()),
         }
     }
 
@@ -124,14 +131,14 @@ mod tests {
     use proptest::{collection::vec, prelude::*};
     use serde_json::Value as Json;
 
-    use super::{OrderedMap, Value, replace_lone_surrogates};
+    use super::{OrderedMap, Value, fits_double, quote_beyond_int64, replace_lone_surrogates};
 
     fn from_tree(json: Json, parse_ints: bool) -> Value<'static> {
         match json {
             Json::Null => Value::Nil,
             Json::Bool(value) => Value::Bool(value),
             Json::Number(number) => match number.as_i64() {
-                Some(integer) if parse_ints => Value::Int(integer),
+                Some(integer) if parse_ints || !fits_double(integer) => Value::Int(integer),
                 _ => Value::Double(number.as_f64().unwrap_or_default()),
             },
             Json::String(text) => text.into(),
@@ -169,7 +176,7 @@ mod tests {
         #[test]
         fn direct_parsing_equals_converting_a_tree(json in documents(), parse_ints: bool) {
             let actual = Value::from_json(&json, parse_ints);
-            let expected = serde_json::from_str(&replace_lone_surrogates(&json))
+            let expected = serde_json::from_str(&quote_beyond_int64(&replace_lone_surrogates(&json)))
                 .map(|tree| from_tree(tree, parse_ints));
             prop_assert_eq!(format!("{actual:?}"), format!("{expected:?}"));
         }

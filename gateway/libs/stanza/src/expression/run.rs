@@ -339,7 +339,7 @@ fn get_slice<'e>(container: &Value, from: Option<i64>, to: Option<i64>) -> Evalu
 pub(super) fn equal(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(left), Value::Number(right)) => {
-            left == right || left.as_f64() == right.as_f64()
+            left == right || (left.is_f64() || right.is_f64()) && left.as_f64() == right.as_f64()
         }
         _ => time::compare(one, other).map_or_else(|| one == other, Ordering::is_eq),
     }

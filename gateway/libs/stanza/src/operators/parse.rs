@@ -2,6 +2,7 @@
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use ottl::{Compile, GroupExtractor, csv_fields, split_pairs};
+use protos::large_integers::fits_double;
 
 use super::{
     container::{ContainerFormat, ContainerParser},
@@ -133,10 +134,10 @@ pub(crate) fn json(settings: &OperatorSettings<'_>) -> Result<Change, SettingErr
     )
 }
 
-/// As in Go, every JSON number becomes a double.
+/// As in Go, JSON numbers become doubles, except for the integers that this would round.
 pub(super) fn make_doubles(value: &mut Value) {
     match value {
-        Value::Number(number) => {
+        Value::Number(number) if number.as_i64().is_none_or(fits_double) => {
             if let Some(double) = number.as_f64() {
                 *value = double.into();
             }

@@ -240,7 +240,10 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
         },
         "to_number" => match value {
             Json::Number(_) => value.clone(),
-            Json::String(text) => text.parse::<f64>().ok().into(),
+            Json::String(text) => match text.parse::<i64>() {
+                Ok(integer) if !protos::large_integers::fits_double(integer) => integer.into(),
+                _ => text.parse::<f64>().ok().into(),
+            },
             _ => Json::Null,
         },
         "to_string" => match value {
@@ -366,8 +369,5 @@ fn check_sortable(values: &[Json]) -> Option<()> {
 }
 
 fn compare_values(one: &Json, other: &Json) -> Ordering {
-    match (one.as_f64(), other.as_f64()) {
-        (Some(one), Some(other)) => one.total_cmp(&other),
-        _ => one.as_str().cmp(&other.as_str()),
-    }
+    super::compare_numbers(one, other).unwrap_or_else(|| one.as_str().cmp(&other.as_str()))
 }

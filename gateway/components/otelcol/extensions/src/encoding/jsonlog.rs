@@ -38,11 +38,11 @@ use engine::{
 };
 use otelcol_shared::{
     handler::{AuthHandler, HandlerExports, LogDecoder},
-    json_body::{Integers, estimate_memory, to_otlp_value},
+    json_body::{Integers, estimate_memory, parse_body, to_otlp_value},
     log_request::LogRequestBuilder,
 };
 use protos::{MemoryMeter, lenient::repair_json};
-use serde_json::{Deserializer, Value as Json, value::RawValue};
+use serde_json::{Deserializer, value::RawValue};
 use support::clock;
 
 use super::log_record;
@@ -60,8 +60,8 @@ pub struct Arguments {
     /// The fields of an encoded record: `body` or `body_with_inline_attributes`.
     #[attr(default = "body", unused = "no component encodes logs with a handler")]
     mode: String,
-    /// Whether integers stay integers. If `false`, all numbers become doubles, which rounds those
-    /// above 2^53.
+    /// Whether integers stay integers. If `false`, those below 2^53 become doubles. Integers beyond
+    /// the range of int64 always become strings.
     #[attr(default = false)]
     parse_ints: bool,
 }
@@ -134,7 +134,7 @@ impl Arguments {
 
         let parsed_bytes = object.len() + estimate_memory(object.as_bytes());
         memory.reserve(parsed_bytes)?;
-        let json: Json = serde_json::from_str(object).map_err(invalid_json)?;
+        let json = parse_body(object).map_err(invalid_json)?;
         let integers = if self.parse_ints {
             Integers::Keep
         } else {
@@ -172,6 +172,11 @@ mod tests {
                 r#"[{"a":1.0},{"b":[null]}]"#,
             ),
             ("", "\u{feff}[]", "[]"),
+            (
+                "",
+                r#"[{"id": 9007199254740993, "u": 18446744073709551617}]"#,
+                r#"[{"id":9007199254740993,"u":"18446744073709551617"}]"#,
+            ),
             (
                 "parse_ints = true",
                 r#"[{"id": 9007199254740993, "b": 1.5}]"#,

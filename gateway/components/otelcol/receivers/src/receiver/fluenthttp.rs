@@ -288,6 +288,7 @@ fn string_time(record: &[u8]) -> Option<&str> {
 fn json_to_msgpack(json: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     ensure_fits(protos::json_tree_size(json), budget)?;
     let text = protos::lenient::repair_json(json);
+    let text = protos::large_integers::quote_beyond_int64(&text);
     let mut values = Vec::new();
     for value in
         serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}')).into_iter::<Json>()

@@ -3,6 +3,7 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use data_encoding::BASE32;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use protos::large_integers::{fits_double, quote_beyond_int64};
 use rand::Rng;
 use serde_json::Value as Json;
 use sha1::Sha1;
@@ -86,7 +87,10 @@ fn from_json(json: Json) -> CallResult {
     Ok(match json {
         Json::Null => TemplateValue::Missing,
         Json::Bool(is_true) => TemplateValue::Bool(is_true),
-        Json::Number(number) => TemplateValue::Float(number.as_f64().unwrap_or_default()),
+        Json::Number(number) => match number.as_i64() {
+            Some(integer) if !fits_double(integer) => TemplateValue::Long(integer),
+            _ => TemplateValue::Float(number.as_f64().unwrap_or_default()),
+        },
         Json::String(text) => TemplateValue::Text(text),
         Json::Array(items) => {
             let items: Result<Vec<_>, _> = items.into_iter().map(from_json).collect();
@@ -110,7 +114,7 @@ fn read_json(args: Args<'_>) -> CallResult {
             "parsing the JSON needs more than {TREE_BYTES_MAX} bytes of memory"
         )));
     }
-    let json = serde_json::from_str(&text).map_err(TemplateError::execute)?;
+    let json = serde_json::from_str(&quote_beyond_int64(&text)).map_err(TemplateError::execute)?;
     from_json(json)
 }
 

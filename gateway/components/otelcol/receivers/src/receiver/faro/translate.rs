@@ -22,7 +22,7 @@ pub(super) fn request(
     budget: &Budget,
 ) -> Result<Translated, FormatError> {
     ensure_fits(protos::json_tree_size(body) + body.len(), budget)?;
-    let payload: Json = serde_json::from_str(&protos::lenient::repair_json(body))
+    let payload: Json = otelcol_shared::json_body::parse_body(&protos::lenient::repair_json(body))
         .map_err(|error| FormatError::new(format!("invalid Faro payload: {error}")))?;
     match signal {
         _ if !payload.is_object() => Err(FormatError::new("a Faro payload must be a JSON object")),

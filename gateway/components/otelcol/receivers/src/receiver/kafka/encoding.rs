@@ -1,7 +1,7 @@
 //! Kafka message encodings, and their translation to OTLP.
 
 use engine::{batch::Refusal, net::reservation::RequestReservation};
-use otelcol_shared::json_body::{Integers, estimate_memory, to_otlp_value};
+use otelcol_shared::json_body::{Integers, estimate_memory, parse_body, to_otlp_value};
 use protos::{
     Budget, FormatError, Signal, Translated,
     jaeger::from_proto,
@@ -14,7 +14,6 @@ use protos::{
     write,
     zipkin::{self, Format},
 };
-use serde_json::Value as Json;
 use support::{charset::Charset, clock};
 
 use super::super::{admission::complete, operators::TextEncoding};
@@ -162,7 +161,7 @@ impl RecordEncoding {
                 )
             }
             Self::Body => {
-                let body = serde_json::from_str::<Json>(&protos::lenient::repair_json(value));
+                let body = parse_body(&protos::lenient::repair_json(value));
                 let body = body.map_err(|error| FormatError::new(error.to_string()))?;
                 log_request(to_otlp_value(body, Integers::Keep), time)
             }
