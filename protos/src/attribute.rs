@@ -105,6 +105,12 @@ impl<'a> AttributeValue<'a> {
         }
     }
 
+    /// Whether the value is an array or a map.
+    #[inline]
+    pub fn has_elements(&self) -> bool {
+        matches!(self, Self::Array(_) | Self::Map(_))
+    }
+
     /// Formats the value as a string, borrowing if it already is one.
     #[inline]
     pub fn to_text(&self) -> Cow<'a, str> {
@@ -118,7 +124,7 @@ impl<'a> AttributeValue<'a> {
 
 /// Iterates over the values of an array.
 #[derive(Clone, Debug)]
-pub struct Values<'a>(Fields<'a>);
+pub struct Values<'a>(pub(crate) Fields<'a>);
 
 impl<'a> Iterator for Values<'a> {
     type Item = AttributeValue<'a>;
@@ -131,7 +137,7 @@ impl<'a> Iterator for Values<'a> {
 /// Iterates over attributes in wire order.
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
-    fields: Fields<'a>,
+    pub(crate) fields: Fields<'a>,
     number: u32,
 }
 

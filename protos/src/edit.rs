@@ -5,9 +5,11 @@
 //! moves only when a prefix changes width.
 
 mod attributes;
+mod elements;
 mod splice;
 
 pub use attributes::{AttributeList, Encoded};
+pub use elements::{ElementChange, edit_elements, replace_scalars};
 
 use std::borrow::Cow;
 
@@ -25,12 +27,16 @@ const RESOURCE: Level = 1;
 const SCOPE: Level = 2;
 const ENTRY: Level = 3;
 const KIND: Level = 4;
+const POINT: Level = 5;
 
 /// The field that holds the `Resource` or `InstrumentationScope`.
 const IDENTITY: u32 = 1;
 
 /// The span fields for events and links, each with its attributes field.
 const PARTS_OF_SPANS: [(u32, u32); 2] = [(11, 3), (13, 4)];
+
+/// The field with the attributes of an exemplar.
+const FILTERED_ATTRIBUTES: u32 = 7;
 
 /// Calls `visit` for each resource and returns the edited request, or `None` if nothing changed.
 /// The body must have passed [`check`](crate::check()).
@@ -106,6 +112,33 @@ impl<'a> Message<'_, 'a> {
         PARTS_OF_SPANS
             .iter()
             .any(|(number, _)| self.field_bits & (1u64 << *number) != 0)
+    }
+
+    /// Returns false if editing the attributes of this data point showed that it has no exemplars.
+    #[inline]
+    pub fn may_have_exemplars(&self) -> bool {
+        self.exemplars_field()
+            .is_some_and(|number| self.field_bits & (1u64 << number) != 0)
+    }
+
+    /// Visits the exemplars of a data point.
+    pub fn each_exemplar(&mut self, visit: &mut dyn FnMut(&mut Message<'_, 'a>)) {
+        let number = self.exemplars_field();
+        for field in Fields::new(self.content).filter(|field| Some(field.number) == number) {
+            if let Some(content) = field.value.bytes() {
+                self.enter(&field, content, FILTERED_ATTRIBUTES, &mut *visit);
+            }
+        }
+    }
+
+    /// The number of the attributes field identifies the type of a data point. A summary shares it
+    /// with a gauge, but has no message in the field of the gauge's exemplars.
+    fn exemplars_field(&self) -> Option<u32> {
+        use MetricKind::{ExponentialHistogram, Gauge, Histogram};
+        [Gauge, Histogram, ExponentialHistogram]
+            .into_iter()
+            .find(|kind| self.level == POINT && kind.attributes() == self.attributes)?
+            .exemplars()
     }
 
     /// Removes the message, along with any parent that becomes empty.

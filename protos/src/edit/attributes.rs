@@ -10,7 +10,7 @@ use crate::varint;
 
 /// An encoded attribute value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Encoded<'a>(Cow<'a, [u8]>);
+pub struct Encoded<'a>(pub(super) Cow<'a, [u8]>);
 
 impl<'a> Encoded<'a> {
     /// Returns a view of the value.
@@ -23,6 +23,11 @@ impl<'a> Encoded<'a> {
     #[inline]
     pub fn lend(&self) -> Encoded<'_> {
         Encoded(Cow::Borrowed(&self.0))
+    }
+
+    /// Returns the encoded `AnyValue`.
+    pub fn into_bytes(self) -> Cow<'a, [u8]> {
+        self.0
     }
 
     /// Encodes an array of strings.
@@ -55,7 +60,7 @@ impl<'a> Encoded<'a> {
         Self::from_field(6, &list)
     }
 
-    fn from_field(number: u32, bytes: &[u8]) -> Self {
+    pub(super) fn from_field(number: u32, bytes: &[u8]) -> Self {
         let mut out = Vec::with_capacity(bytes.len() + 4);
         write_bytes(&mut out, number, bytes);
         Self(out.into())

@@ -1,6 +1,6 @@
 //! Redacts secrets such as keys, tokens and passwords in log lines, using Gitleaks rules.
 //!
-//! Only the log line is scanned, not labels or structured metadata. Secrets that match no rule are
+//! The line, its structured metadata and its label values are scanned. Secrets that match no rule are
 //! not redacted, so this does not replace keeping secrets out of logs. To allow false positives,
 //! use `gitleaks_config`. The metric `loki_secretfilter_secrets_redacted_by_category_total` shows
 //! which rule matched.
@@ -23,14 +23,14 @@ mod file;
 mod occurrences;
 mod rules;
 
-use std::{sync::Arc, time::Duration};
+use std::{cmp::Reverse, iter, sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER;
 use detector::{SecretDetector, SecretFinding};
 use engine::{
     batch::{
-        Batch, CommitEffects, Consumer, LokiEntry, LokiPayload, LokiStream, Payload, Refusal,
-        offload,
+        Batch, CommitEffects, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload,
+        Refusal, offload,
     },
     graph::{
         ComponentContext, ComponentError, ComponentPort, ErrorContext, Processor,
@@ -167,7 +167,12 @@ impl Processor for SecretRedactor {
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?.clone();
         let lines = loki.streams().iter().flat_map(|stream| &stream.entries);
-        let bytes = lines.map(|entry| entry.line.len()).sum();
+        let bytes = lines
+            .map(|entry| {
+                let metadata = entry.metadata.iter().map(|(_, value)| value.len());
+                entry.line.len() + metadata.sum::<usize>()
+            })
+            .sum();
         let filter = self.filter.clone();
         let filtered = offload(bytes, move || filter.apply(&loki)).await;
         let (filtered, counted) = filtered.map_err(|error| {
@@ -203,8 +208,9 @@ impl SecretFilter {
         let mut effects = CommitEffects::default();
         let mut streams = Vec::with_capacity(loki.streams().len());
         for stream in loki.streams() {
-            let origin = stream.labels.get(&self.arguments.origin_label);
-            let origin = origin.unwrap_or_default();
+            let (labels, findings) = self.labels(&stream.labels);
+            let origin = labels.get(&self.arguments.origin_label).unwrap_or_default();
+            self.count(findings, origin, &mut effects);
             let mut late = Vec::new();
             let mut entries = Vec::with_capacity(stream.entries.len());
             for entry in &stream.entries {
@@ -218,7 +224,6 @@ impl SecretFilter {
                 }
             }
 
-            let labels = stream.labels.clone();
             if !late.is_empty() {
                 let mut labels = labels.clone();
                 labels.set("secretfilter", "timed-out");
@@ -230,6 +235,27 @@ impl SecretFilter {
             }
         }
         (LokiPayload::new(streams), effects)
+    }
+
+    /// Returns the redacted labels and their secrets. Label names are not scanned, because a false
+    /// positive would change the identity of a stream.
+    fn labels(&self, labels: &Labels) -> (Labels, Vec<SecretFinding>) {
+        let mut redacted = labels.clone();
+        if self.arguments.rate == 0.0 {
+            return (redacted, Vec::new());
+        }
+        // Internal labels, such as that of the tenant, are not sent as labels.
+        let public = || labels.iter().filter(|(name, _)| !name.starts_with("__"));
+        let text: String = public().flat_map(|(_, value)| [value, "\n"]).collect();
+        let (findings, _) = self.detector.find(&text, None);
+        if !findings.is_empty() {
+            let mut values: Vec<String> = public().map(|(_, value)| value.to_owned()).collect();
+            occurrences::redact_secrets(&mut values, &findings, |finding| self.mark(finding));
+            for ((name, _), value) in public().zip(values) {
+                redacted.set(name, value);
+            }
+        }
+        (redacted, findings)
     }
 
     /// Returns the redacted entry and whether the scan timed out.
@@ -246,11 +272,29 @@ impl SecretFilter {
         }
         let limit = arguments.processing_timeout;
         let deadline = (!limit.is_zero()).then(|| Instant::now() + limit);
-        let (findings, is_late) = self.detector.find(&entry.line, deadline);
+        let (mut findings, mut is_late) = self.detector.find(&entry.line, deadline);
+        if !entry.metadata.is_empty() {
+            // Generic rules recognise a secret by its name, so the pairs are scanned as logfmt.
+            let pairs = entry.metadata.iter();
+            let text: String = pairs
+                .flat_map(|(name, value)| [name.as_str(), "=\"", value.as_str(), "\"\n"])
+                .collect();
+            let (more, is_also_late) = self.detector.find(&text, deadline);
+            findings.extend(more);
+            findings.sort_by_key(|finding| Reverse(finding.secret.len()));
+            is_late |= is_also_late;
+        }
         effects.add(&self.timed_out, u64::from(is_late));
+
         let mut entry = entry.clone();
-        entry.line =
-            occurrences::redact_secrets(entry.line, &findings, |finding| self.mark(finding));
+        let values = entry.metadata.iter_mut().map(|(_, value)| value);
+        let texts = iter::once(&mut entry.line).chain(values);
+        occurrences::redact_secrets(texts, &findings, |finding| self.mark(finding));
+        self.count(findings, origin, effects);
+        (entry, is_late)
+    }
+
+    fn count(&self, findings: Vec<SecretFinding>, origin: &str, effects: &mut CommitEffects) {
         for finding in findings {
             let category = RedactionLabels {
                 component_id: self.component_id.clone(),
@@ -260,7 +304,6 @@ impl SecretFilter {
             effects.add(&self.redacted, 1);
             effects.add(&self.by_category.get_or_create(&category), 1);
         }
-        (entry, is_late)
     }
 
     /// Returns the replacement for a secret.
@@ -296,11 +339,15 @@ mod tests {
         format!("AKIA{}", "Z7QWERTY2B3C4D5F")
     }
 
-    fn filter_line(arguments: &str, line: &str) -> Vec<(String, String)> {
+    fn build_redactor(arguments: &str) -> SecretRedactor {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("loki.secretfilter.x", services);
-        let component = SecretRedactor::new(arguments, &ctx).unwrap();
+        SecretRedactor::new(arguments, &ctx).unwrap()
+    }
+
+    fn filter_line(arguments: &str, line: &str) -> Vec<(String, String)> {
+        let component = build_redactor(arguments);
         let entry = LokiEntry {
             line: line.to_owned(),
             ..LokiEntry::default()
@@ -345,5 +392,35 @@ mod tests {
         let marked = slow("label_timed_out = true");
         assert_eq!(marked[0].0, "{job=\"a\", secretfilter=\"timed-out\"}");
         assert!(slow("drop_on_timeout = true").is_empty());
+    }
+
+    #[tokio::test]
+    async fn metadata_and_labels_are_redacted() {
+        let stream = |key: &str, password: &str| {
+            let metadata = [
+                ("pod", "auth-7d9c5b6f4-x2x9k"),
+                ("id", key),
+                ("api_key", password),
+            ];
+            let entry = LokiEntry {
+                line: "login".to_owned(),
+                metadata: metadata
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into(),
+                ..LokiEntry::default()
+            };
+            LokiStream {
+                labels: [("job", "a"), ("user", key)].into_iter().collect(),
+                entries: vec![entry],
+            }
+        };
+
+        let component = build_redactor("redact_percent = 100");
+        let payload = LokiPayload::new(vec![stream(&fake_key(), "Zq7xW4pL9vB2nM8kT5")]);
+        let (filtered, _) = component.filter.apply(&payload);
+
+        let expected = stream("REDACTED", "REDACTED");
+        assert_eq!(filtered.streams()[0].labels, expected.labels);
+        assert_eq!(filtered.streams()[0].entries, expected.entries);
     }
 }

@@ -203,23 +203,25 @@ impl ResolvedPath {
         self.set(context, &Value::Map(map))
     }
 
-    /// Replaces each value of the map at this path for which `change` returns a string.
+    /// Edits each value of the map at this path. `change` returns whether it has changed the value.
     pub(crate) fn update(
         &self,
         context: &mut EvalContext<'_>,
-        mut change: impl FnMut(&Value<'_>) -> Option<String>,
+        mut change: impl FnMut(&mut Value<'_>) -> bool,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             context
                 .frame_mut(frame)
-                .update_attributes(number, |value| change(&Value::decode(value)));
+                .update_attributes(number, |encoded| {
+                    let mut value = Value::decode(encoded);
+                    // A decoded value can always be encoded again.
+                    change(&mut value).then(|| value.encoded().ok()).flatten()
+                });
             return Ok(());
         }
         let mut map = self.map(context)?;
         for (_, value) in &mut map.0 {
-            if let Some(changed) = change(value) {
-                *value = changed.into();
-            }
+            change(value);
         }
         self.set(context, &Value::Map(map))
     }

@@ -541,11 +541,11 @@ impl<'a> EncodedRecord<'a> {
         self.put(found, part);
     }
 
-    /// Replaces each encoded value for which `change` returns a string.
+    /// Replaces each encoded value for which `change` returns another one.
     pub(crate) fn update_attributes(
         &mut self,
         number: u32,
-        mut change: impl FnMut(&[u8]) -> Option<String>,
+        mut change: impl FnMut(&[u8]) -> Option<Vec<u8>>,
     ) {
         let AttributeIndex { start, end, .. } = self.find_attributes(number);
         for at in start..end {
@@ -553,12 +553,9 @@ impl<'a> EncodedRecord<'a> {
                 continue;
             }
             let (key, old) = self.attribute_of(&self.parts[at]);
-            let Some(changed) = change(old) else {
+            let Some(value) = change(old) else {
                 continue;
             };
-
-            let mut value = Vec::with_capacity(changed.len() + 4);
-            write::bytes(&mut value, 1, changed.as_bytes());
             if value != old {
                 let key = text(key).to_owned();
                 self.put_attribute(Some(at), number, &key, &value);

@@ -114,6 +114,21 @@ KNOWN: list[tuple[str, str, str]] = [
         "a query alone has the same names as any other address",
     ),
     (
+        FUNCTIONS,
+        r"\[replace_(pattern|match|all_matches|all_patterns\(@, \"value\").* <- (\[|\{)",
+        "replacements reach the strings in lists and maps",
+    ),
+    (
+        "attributes.*",
+        r"\[hash\] <- (\[|\{)",
+        "lists and maps are hashed element by element; the Collector empties them",
+    ),
+    (
+        "redaction",
+        r"(\[v\]|redaction[.]masked[.]\w+\]) <- \{.?k\b",
+        "key patterns apply inside maps",
+    ),
+    (
         "filter/no_ids",
         r"only from the Collector <- (?!.*'traceId')",
         "spans without an id are refused to their sender",

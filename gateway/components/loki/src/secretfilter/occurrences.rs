@@ -40,21 +40,34 @@ impl<'f> SecretIndex<'f> {
     }
 }
 
-/// Replaces every occurrence of the secrets, which are sorted longest first.
-pub(super) fn redact_secrets(
-    line: String,
+/// Replaces every occurrence of the secrets, which are sorted longest first, in each text.
+pub(super) fn redact_secrets<'t>(
+    texts: impl IntoIterator<Item = &'t mut String>,
     findings: &[SecretFinding],
     mark: impl Fn(&SecretFinding) -> String,
-) -> String {
-    let Some(index) = SecretIndex::new(findings.iter().collect()) else {
-        return findings
-            .iter()
-            .fold(line, |line, it| line.replace(&it.secret, &mark(it)));
-    };
+) {
+    let index = SecretIndex::new(findings.iter().collect());
+    for text in texts {
+        if let Some(index) = &index {
+            *text = redact_indexed(text, index, &mark);
+            continue;
+        }
+        for finding in findings {
+            if text.contains(&finding.secret) {
+                *text = text.replace(&finding.secret, &mark(finding));
+            }
+        }
+    }
+}
 
+fn redact_indexed(
+    line: &str,
+    index: &SecretIndex<'_>,
+    mark: impl Fn(&SecretFinding) -> String,
+) -> String {
     // Overlapping secrets are replaced together, so that no part of either remains.
     let mut spans: Vec<(Range<usize>, &SecretFinding)> = Vec::new();
-    for (mut range, mut longest) in index.find(&line) {
+    for (mut range, mut longest) in index.find(line) {
         while let Some((earlier, finding)) = spans.pop_if(|(it, _)| it.end > range.start) {
             range.start = range.start.min(earlier.start);
             if finding.secret.len() >= longest.secret.len() {
@@ -88,8 +101,10 @@ mod tests {
                 secret: secret.to_owned(),
             })
             .collect();
-        let line = "ä abcde bcbc abcdefg defg.".to_owned();
-        let redacted = redact_secrets(line, &findings, |it| format!("<{}>", it.secret.len()));
-        assert_eq!(redacted, "ä <5> <2><2> <5> <4>.");
+        let mut line = "ä abcde bcbc abcdefg defg.".to_owned();
+        redact_secrets([&mut line], &findings, |it| {
+            format!("<{}>", it.secret.len())
+        });
+        assert_eq!(line, "ä <5> <2><2> <5> <4>.");
     }
 }

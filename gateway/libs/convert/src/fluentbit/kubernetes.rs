@@ -152,7 +152,7 @@ fn merge_log(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
     let is_parsed = format!("IsMap({record})");
     if is_on(filter, "merge_log_trim", true) {
         group.push(format!(
-            r#"replace_all_patterns({record}, "value", "[\r\n]+$", "") where {is_parsed}"#
+            r#"replace_all_patterns({record}, "value", "[\r\n]+$", "", recursive=false) where {is_parsed}"#
         ));
     }
     if !is_on(filter, "keep_log", true) {

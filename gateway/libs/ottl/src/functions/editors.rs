@@ -109,9 +109,15 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ))),
     }),
     editor("stringify_all", &[TARGET], |arguments, context| {
-        target(arguments)?.update(context, |value| match value {
-            Value::Text(_) => None,
-            value => Some(value.stringify().ok()?.into_owned()),
+        target(arguments)?.update(context, |value| {
+            if matches!(value, Value::Text(_)) {
+                return false;
+            }
+            let Ok(text) = value.stringify().map(Cow::into_owned) else {
+                return false;
+            };
+            *value = text.into();
+            true
         })
     }),
     editor(
@@ -265,13 +271,14 @@ fn truncate_all(
     let marker = inputs.text_or(3, "")?.into_owned();
     target(arguments)?.update(context, |value| {
         let Value::Text(text) = value else {
-            return None;
+            return false;
         };
         if text.len() <= limit {
-            return None;
+            return false;
         }
         // Truncate at a character boundary to keep the string valid UTF-8.
         let end = text.floor_char_boundary(limit.saturating_sub(marker.len()));
-        Some([&text[..end], marker.as_str()].concat())
+        *text = Cow::Owned([&text[..end], marker.as_str()].concat());
+        true
     })
 }

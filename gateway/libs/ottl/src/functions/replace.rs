@@ -1,4 +1,7 @@
 //! Editors that replace matches of a regular expression or glob.
+//!
+//! They mask sensitive data, so unlike in the Collector they also reach the strings inside lists and
+//! maps.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -46,6 +49,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             REPLACEMENT,
             FUNCTION,
             FORMAT,
+            optional("recursive", ParameterKind::WrittenBool),
         ],
         replace_all_patterns,
     )
@@ -67,17 +71,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             FUNCTION,
             FORMAT,
         ],
-        |arguments, context| {
-            let inputs = inputs(arguments, context);
-            let glob = inputs.glob(1)?;
-            let replacement = Value::from(replace_whole(inputs)?);
-            let target = target(arguments)?;
-            match target.get(inputs.scope)? {
-                Value::Text(text) if glob.matches(&text) => {}
-                _ => return Ok(()),
-            }
-            target.set(context, &replacement)
-        },
+        |arguments, context| target(arguments)?.assign(context, arguments, replace_match),
     ),
     editor(
         "replace_all_matches",
@@ -95,9 +89,10 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 _ => Cow::Owned(inputs.glob(1)?.into_owned()),
             };
             let replacement = replace_whole(inputs)?;
-            target(arguments)?.update(context, |value| match value {
-                Value::Text(text) if glob.matches(text) => Some(replacement.clone()),
-                _ => None,
+            target(arguments)?.update(context, |value| {
+                replace_strings(value, &mut |text| {
+                    glob.matches(text).then(|| replacement.clone())
+                })
             })
         },
     ),
@@ -206,14 +201,66 @@ fn rewrite_matches<E>(
     Ok(replaced.map(|out| out + &text[end..]))
 }
 
+/// Replaces a string, or the strings in a list or map at any depth. Returns whether any changed.
+fn replace_strings(
+    value: &mut Value<'_>,
+    replace: &mut impl FnMut(&str) -> Option<String>,
+) -> bool {
+    let mut is_changed = false;
+    match value {
+        Value::Text(text) => {
+            if let Some(replaced) = replace(text) {
+                *text = Cow::Owned(replaced);
+                is_changed = true;
+            }
+        }
+        Value::List(elements) => {
+            for element in elements {
+                is_changed |= replace_strings(element, replace);
+            }
+        }
+        Value::Map(OrderedMap(entries)) => {
+            for (_, element) in entries {
+                is_changed |= replace_strings(element, replace);
+            }
+        }
+        _ => {}
+    }
+    is_changed
+}
+
+/// Returns the new value of the target, or nil if it does not change.
+fn replace_match(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let glob = inputs.glob(1)?;
+    let replacement = replace_whole(inputs)?;
+    let mut value = inputs.any(0)?;
+    let is_changed = replace_strings(&mut value, &mut |text| {
+        glob.matches(text).then(|| replacement.clone())
+    });
+    Ok(if is_changed { value } else { Value::Nil })
+}
+
 /// Returns the new value of the target, or nil if it does not change.
 fn replace_pattern(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let Value::Text(text) = inputs.any(0)? else {
+    let mut value = inputs.any(0)?;
+    if !matches!(value, Value::Text(_) | Value::List(_) | Value::Map(_)) {
         return Ok(Value::Nil);
-    };
+    }
     let replacement = inputs.text(2)?;
     let pattern = read_pattern(inputs, 1)?;
-    convert_matches(inputs, &pattern, &text, &replacement, 3).map(Value::from)
+
+    let mut failure = None;
+    let is_changed = replace_strings(&mut value, &mut |text| {
+        convert_matches(inputs, &pattern, text, &replacement, 3).unwrap_or_else(|error| {
+            failure = Some(error);
+            None
+        })
+    });
+    match failure {
+        Some(error) => Err(error),
+        None if is_changed => Ok(value),
+        None => Ok(Value::Nil),
+    }
 }
 
 fn replace_all_patterns(
@@ -226,11 +273,13 @@ fn replace_all_patterns(
         && let Some(pattern) = ready::<GroupExtractor>(arguments, 2)
         && let Some(replacement) = literal_text(arguments, 3)
         && matches!(arguments[4], CompiledArgument::Absent)
+        && matches!(arguments[6], CompiledArgument::Absent)
         && target.attributes(context).is_some()
     {
-        return target.update(context, |value| match value {
-            Value::Text(text) => replace_matches(pattern, text, replacement),
-            _ => None,
+        return target.update(context, |value| {
+            replace_strings(value, &mut |text| {
+                replace_matches(pattern, text, replacement)
+            })
         });
     }
     target.assign(context, arguments, replace_in_map)
@@ -242,18 +291,23 @@ fn replace_in_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let replacement = inputs.text(3)?;
     let pattern = read_pattern(inputs, 2)?;
     let replaces_keys = &*inputs.text(1)? == "key";
+    let is_recursive = inputs.bool_or(6, true)?;
 
+    // If the converter fails, the string is left unchanged.
+    let mut replace = |text: &str| {
+        convert_matches(inputs, &pattern, text, &replacement, 4)
+            .ok()
+            .flatten()
+    };
     let mut is_changed = false;
     for (key, value) in &mut entries {
-        let text = match value {
-            _ if replaces_keys => key,
-            Value::Text(text) => text,
-            _ => continue,
-        };
-        // If the converter fails, the string is left unchanged.
-        if let Ok(Some(replaced)) = convert_matches(inputs, &pattern, text, &replacement, 4) {
-            *text = Cow::Owned(replaced);
-            is_changed = true;
+        if replaces_keys {
+            if let Some(replaced) = replace(key) {
+                *key = Cow::Owned(replaced);
+                is_changed = true;
+            }
+        } else if is_recursive || matches!(value, Value::Text(_)) {
+            is_changed |= replace_strings(value, &mut replace);
         }
     }
 

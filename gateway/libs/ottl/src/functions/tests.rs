@@ -244,3 +244,32 @@ fn large_json_integers_keep_their_digits() {
         r#"[f9007199254740991.0,9007199254740992,-1234567890123456789,"9223372036854775808",f1e19]"#
     );
 }
+
+#[test]
+fn replacements_reach_strings_in_lists_and_maps() {
+    let list = r#""list"=[1,"*",f3.0]"#;
+    let map = r#""map"={"k":"*","n":{"x":1}}"#;
+    let both = format!("{list} {map}");
+    for (statement, expected) in [
+        (r#"replace_pattern(attributes["list"], "^two$", "*")"#, list),
+        (r#"replace_match(attributes["map"], "v", "*")"#, map),
+        (
+            r#"replace_all_matches(attributes, "{two,v}", "*")"#,
+            both.as_str(),
+        ),
+        (
+            r#"replace_all_patterns(attributes, "value", "^(two|v)$", "*")"#,
+            both.as_str(),
+        ),
+        (
+            r#"replace_all_patterns(attributes, "value", "^(two|v)$", "*", recursive=true)"#,
+            both.as_str(),
+        ),
+        (
+            r#"replace_all_patterns(attributes, "value", "^(two|v)$", "*", recursive=false)"#,
+            "nothing",
+        ),
+    ] {
+        assert_eq!(apply_statement(statement), expected, "{statement}");
+    }
+}

@@ -59,7 +59,7 @@ use self::{
 use super::edited::{EditedRequest, replace, request};
 
 /// Arguments of `otelcol.processor.redaction`. They apply to the attributes of resources, scopes,
-/// log records, spans, span events, span links and data points.
+/// log records, spans, span events, span links, data points and exemplars.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
@@ -67,7 +67,7 @@ pub struct Arguments {
     #[attr(default = false)]
     allow_all_keys: bool,
     /// Attribute keys to keep. If this is empty and `allow_all_keys` is `false`, all attributes are
-    /// removed.
+    /// removed. It judges the top-level keys of attributes, and all keys of a log body.
     #[attr(default)]
     allowed_keys: Vec<String>,
     /// Attribute keys that are never removed or masked.
@@ -76,13 +76,14 @@ pub struct Arguments {
     /// Regular expressions for attribute keys that are never removed or masked.
     #[attr(default)]
     ignored_key_patterns: Vec<String>,
-    /// Regular expressions for attribute keys whose whole values are masked.
+    /// Regular expressions for keys, at any depth, whose whole values are masked. In an array or map,
+    /// each element is masked.
     #[attr(default)]
     blocked_key_patterns: Vec<String>,
     /// Regular expressions for values that are never masked.
     #[attr(default)]
     allowed_values: Vec<String>,
-    /// Regular expressions for the parts of values to mask.
+    /// Regular expressions for the parts of values to mask, also inside arrays and maps.
     #[attr(default)]
     blocked_values: Vec<String>,
     /// Hash that replaces masked text: `md5`, `sha1`, `sha3`, `hmac-sha256` or `hmac-sha512`. If
@@ -95,7 +96,8 @@ pub struct Arguments {
     /// The replacement for masked text if there is no `hash_function`.
     #[attr(default = "****")]
     masking_string: String,
-    /// Whether to also check non-string attributes. A masked attribute becomes a string.
+    /// Whether to also check the numbers, booleans and bytes in attributes. A masked one becomes a
+    /// string.
     #[attr(default = false)]
     redact_all_types: bool,
     /// Level of detail of the attributes that summarize the redaction.

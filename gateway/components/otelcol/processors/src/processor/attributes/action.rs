@@ -5,7 +5,7 @@ use engine::{batch::BatchContext, graph::ComponentContext, relabel::search};
 use otelcol_shared::handler::attribute_key;
 use protos::{
     AttributeValue,
-    edit::{AttributeList, Encoded},
+    edit::{AttributeList, Encoded, edit_elements, replace_scalars},
     prometheus::parse_float,
 };
 use regex::Regex;
@@ -21,7 +21,7 @@ use super::super::matching::encode;
 pub(crate) struct ActionBlock {
     /// Action to perform. `insert` adds a missing attribute, `update` changes an existing one, and
     /// `upsert` does both. `delete` removes it. `hash` replaces its value with the hex-encoded
-    /// SHA-256. `extract` creates attributes from the named groups of `pattern`. `convert` changes
+    /// SHA-256, element by element in an array or map. `extract` creates attributes from the named groups of `pattern`. `convert` changes
     /// its type.
     #[attr]
     action: String,
@@ -46,7 +46,8 @@ pub(crate) struct ActionBlock {
     #[attr(default)]
     key: String,
     /// Regular expression. For `extract`, it is matched against the value and all groups must be
-    /// named. For `delete` and `hash`, it selects attributes by key, in addition to `key`.
+    /// named. For `delete` and `hash`, it selects attributes by key, in addition to `key`. For
+    /// `hash`, it also selects the keys of nested maps.
     #[attr(default)]
     pattern: String,
     /// Value for `insert`, `update` and `upsert`: a string, number, boolean, list or object. A
@@ -312,11 +313,14 @@ impl BoundAction<'_> {
                 }
             }
             AttributeOperation::Hash(pattern) => {
-                if let Some(hashed) = list.get(key).map(|value| hash_value(&value.view())) {
+                if let Some(hashed) = list
+                    .get(key)
+                    .and_then(|value| replace_scalars(&value.view(), &hash_scalar))
+                {
                     list.set(key, hashed);
                 }
                 if let Some(pattern) = pattern {
-                    list.update(|key, value| pattern.is_match(key).then(|| hash_value(&value)));
+                    list.update(|key, value| hash_matching(pattern, Some(key), &value));
                 }
             }
             AttributeOperation::Extract(extraction) => extraction.apply(key, list),
@@ -370,8 +374,22 @@ impl RegexExtraction {
     }
 }
 
-/// Hashes a value like the Collector. Composite values become an empty string.
-fn hash_value(value: &AttributeValue<'_>) -> Encoded<'static> {
+/// Hashes the values whose keys match, at any depth. Returns `None` if nothing changes.
+fn hash_matching(
+    pattern: &Regex,
+    key: Option<&str>,
+    value: &AttributeValue<'_>,
+) -> Option<Encoded<'static>> {
+    if key.is_some_and(|key| pattern.is_match(key)) {
+        return replace_scalars(value, &hash_scalar);
+    }
+    edit_elements(value, |key, element| {
+        hash_matching(pattern, key, element).into()
+    })
+}
+
+/// Hashes a value like the Collector. Bytes become an empty string.
+fn hash_scalar(value: &AttributeValue<'_>) -> Encoded<'static> {
     let sum = match value {
         AttributeValue::Text(text) => Sha256::digest(text),
         AttributeValue::Bool(value) => Sha256::digest([u8::from(*value)]),

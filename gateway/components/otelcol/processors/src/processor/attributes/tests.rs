@@ -1,7 +1,7 @@
 use engine::batch::RequestMetadata;
 use protos::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message as _,
-    common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
+    common::v1::{AnyValue, InstrumentationScope, KeyValue, KeyValueList, any_value::Value},
     logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
     metrics::v1::{
         Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics,
@@ -28,6 +28,15 @@ fn text_attribute(key: &str, value: &str) -> KeyValue {
 
 fn int_attribute(key: &str, value: i64) -> KeyValue {
     typed_attribute(key, Value::IntValue(value))
+}
+
+fn map_attribute(key: &str, entry: KeyValue) -> KeyValue {
+    typed_attribute(
+        key,
+        Value::KvlistValue(KeyValueList {
+            values: vec![entry],
+        }),
+    )
 }
 
 fn build_editor(signal: Signal, arguments: &str) -> AttributeEditor {
@@ -174,6 +183,28 @@ fn actions_match_the_collector() {
             vec![sha(
                 "4bf5122f344554c53bde2ebb8cd2b7e3d1600ad631c385a5d7cce23c7785459a",
             )],
+        ),
+        (
+            "key = \"b\"\naction = \"hash\"",
+            vec![map_attribute("b", text_attribute("a", "x"))],
+            vec![map_attribute(
+                "b",
+                sha("2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881"),
+            )],
+        ),
+        (
+            "pattern = \"a\"\naction = \"hash\"",
+            vec![
+                map_attribute("b", text_attribute("a", "x")),
+                map_attribute("c", int_attribute("d", 1)),
+            ],
+            vec![
+                map_attribute(
+                    "b",
+                    sha("2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881"),
+                ),
+                map_attribute("c", int_attribute("d", 1)),
+            ],
         ),
         (
             "key = \"a\"\naction = \"hash\"",

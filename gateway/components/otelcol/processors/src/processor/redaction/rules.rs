@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 
 use engine::relabel::search;
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use protos::{
-    Attribute, AttributeValue, Fields, MemoryMeter, Signal, Span,
-    edit::{AttributeList, Encoded, Message, edit_metered},
-    write,
+    AttributeValue, Fields, MemoryMeter, Signal, Span,
+    edit::{
+        AttributeList, ElementChange, Encoded, Message, edit_elements, edit_metered,
+        replace_scalars,
+    },
 };
 use regex::Regex;
 use support::ArgumentError;
@@ -25,9 +27,8 @@ const BODY_FIELD: u32 = 5;
 /// The field number of a span's name.
 const NAME_FIELD: u32 = 5;
 
-/// The field numbers of an `AnyValue`'s array and map.
-const LIST: u32 = 5;
-const MAP: u32 = 6;
+/// The characters that JSON puts around a value.
+const JSON_DELIMITERS: [char; 7] = ['"', ',', ':', '[', ']', '{', '}'];
 
 #[derive(Debug)]
 pub(super) struct RedactionRules {
@@ -54,15 +55,22 @@ enum RedactionPass {
     Scopes,
     /// Log records, spans or data points.
     Items,
-    /// Span events and links.
-    PartsOfSpans,
+    /// Span events and links, or exemplars.
+    PartsOfItems,
 }
 
-/// The outcome for one element of an array or map.
-enum ElementOutcome {
-    Kept,
-    Changed(Vec<u8>),
-    Removed,
+/// What contains a nested value, which selects the rules that apply to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ValueOwner<'a> {
+    Body,
+    /// An attribute, with the database system of its item.
+    Attribute {
+        key: &'a str,
+        system: Option<&'a str>,
+    },
+    /// An attribute whose JSON text is masked afterwards. It has the indexes of the value patterns
+    /// that do not match that text, as anchored ones never do.
+    JsonText(&'a [usize]),
 }
 
 impl RedactionRules {
@@ -120,17 +128,17 @@ impl RedactionRules {
         meter: &mut dyn MemoryMeter,
     ) -> Option<Vec<u8>> {
         let mut edited = None;
-        let mut has_span_parts = false;
+        let mut has_parts = false;
         for step in [
             RedactionPass::Resources,
             RedactionPass::Scopes,
             RedactionPass::Items,
-            RedactionPass::PartsOfSpans,
+            RedactionPass::PartsOfItems,
         ] {
-            if step != RedactionPass::PartsOfSpans || has_span_parts {
+            if step != RedactionPass::PartsOfItems || has_parts {
                 let before = edited.as_deref().unwrap_or(body);
                 edited = self
-                    .run_pass(step, signal, before, meter, &mut has_span_parts)
+                    .run_pass(step, signal, before, meter, &mut has_parts)
                     .or(edited);
             }
         }
@@ -143,7 +151,7 @@ impl RedactionRules {
         signal: Signal,
         body: &[u8],
         meter: &mut dyn MemoryMeter,
-        has_span_parts: &mut bool,
+        has_parts: &mut bool,
     ) -> Option<Vec<u8>> {
         edit_metered(signal, body, meter, |resource| match step {
             RedactionPass::Resources => self.attributes(resource),
@@ -153,8 +161,13 @@ impl RedactionRules {
                     (RedactionPass::Items, Signal::Logs) => self.log_record(entry),
                     (RedactionPass::Items, Signal::Traces) => {
                         self.span(entry);
-                        *has_span_parts |= entry.may_have_events_or_links();
+                        *has_parts |= entry.may_have_events_or_links();
                     }
+                    (RedactionPass::Items, _) => entry.each(&mut |point| {
+                        self.attributes(point);
+                        *has_parts |= point.may_have_exemplars();
+                    }),
+                    (_, Signal::Metrics) => entry.each(&mut |point| self.exemplars(point)),
                     _ => entry.each(&mut |part| self.attributes(part)),
                 }),
             }),
@@ -162,7 +175,14 @@ impl RedactionRules {
     }
 
     fn attributes(&self, message: &mut Message<'_, '_>) {
-        message.attributes(|list| self.redact(list));
+        message.attributes(|list| self.redact(list, self.summary));
+    }
+
+    /// Exemplars get no summary, because Prometheus limits their labels to 128 characters.
+    fn exemplars(&self, point: &mut Message<'_, '_>) {
+        point.each_exemplar(&mut |exemplar| {
+            exemplar.attributes(|list| self.redact(list, SummaryLevel::None));
+        });
     }
 
     fn span(&self, message: &mut Message<'_, '_>) {
@@ -176,8 +196,8 @@ impl RedactionRules {
         }
     }
 
-    fn redact(&self, list: &mut AttributeList<'_>) {
-        let mut report = RedactionReport::nothing(self.summary);
+    fn redact(&self, list: &mut AttributeList<'_>, summary: SummaryLevel) {
+        let mut report = RedactionReport::nothing(summary);
         let system = self
             .sanitizers
             .system(|key| list.get(key).map(Encoded::view));
@@ -196,24 +216,30 @@ impl RedactionRules {
                 report.ignored.record(key);
                 return None;
             }
-            let text = match value {
-                AttributeValue::Text(text) => Cow::Borrowed(text),
+            let text = match &value {
+                AttributeValue::Text(text) => Cow::Borrowed(*text),
                 value if self.all_types => value.to_text(),
                 _ => Cow::Borrowed(""),
             };
-            if matches_any(&self.allowed_values, &text) {
-                report.allowed.record(key);
-                return None;
-            }
-            let masked = if matches_any(&self.blocked_key_patterns, key) {
-                self.mask.mask_all(&text)
+            let system = system.as_deref();
+            let is_allowed = matches_any(&self.allowed_values, &text);
+            let is_blocked = matches_any(&self.blocked_key_patterns, key);
+            let masked = if value.has_elements() && !is_blocked {
+                let json = (self.all_types && !is_allowed).then_some(&*text);
+                self.attribute_elements(key, &value, json, system)
+            } else if is_allowed {
+                None
+            } else if is_blocked {
+                self.mask_scalars(&value)
             } else {
-                self.masked(&text, |text| {
-                    self.sanitizers.attribute(key, text, system.as_deref())
-                })?
+                self.masked(&text, |text| self.sanitizers.attribute(key, text, system))
             };
-            report.masked.record(key);
-            Some(Encoded::from(&*masked))
+            if masked.is_some() {
+                report.masked.record(key);
+            } else if is_allowed {
+                report.allowed.record(key);
+            }
+            masked
         };
         if self.needs_keys {
             list.update(mask_value);
@@ -224,77 +250,193 @@ impl RedactionRules {
         report.write_summary(list, ATTRIBUTES);
     }
 
+    /// Redacts an array or map in an attribute. `json` is its text, if `redact_all_types` applies
+    /// the patterns to that too.
+    fn attribute_elements(
+        &self,
+        key: &str,
+        value: &AttributeValue<'_>,
+        json: Option<&str>,
+        system: Option<&str>,
+    ) -> Option<Encoded<'static>> {
+        // The summary lists only the attribute's own key.
+        let mut report = RedactionReport::nothing(SummaryLevel::None);
+        let needs_text = json.is_some_and(|json| {
+            let mut patterns = self.blocked_values.iter();
+            patterns.any(|pattern| self.matches_beyond_scalars(pattern, value, json))
+                || self.sanitizers.attribute(key, json.into(), system) != json
+        });
+        if !needs_text {
+            return self.nested(
+                ValueOwner::Attribute { key, system },
+                "",
+                value,
+                &mut report,
+            );
+        }
+
+        let unmatched: Vec<usize> = (0..self.blocked_values.len())
+            .filter(|index| !self.blocked_values[*index].is_match(json.unwrap_or_default()))
+            .collect();
+        let by_elements = self.nested(ValueOwner::JsonText(&unmatched), "", value, &mut report);
+        let masked = {
+            let json = by_elements
+                .as_ref()
+                .map_or_else(|| value.to_text(), |it| it.view().to_text());
+            self.masked(&json, |text| self.sanitizers.attribute(key, text, system))
+        };
+        masked.or(by_elements)
+    }
+
+    /// Whether a pattern matches a part of a value's JSON text that masking each scalar would miss,
+    /// such as `"password":"[^"]*"`.
+    fn matches_beyond_scalars(
+        &self,
+        pattern: &Regex,
+        value: &AttributeValue<'_>,
+        json: &str,
+    ) -> bool {
+        let mut missed: HashMap<&str, usize> = HashMap::new();
+        for found in pattern.find_iter(json) {
+            *missed
+                .entry(found.as_str().trim_matches(JSON_DELIMITERS))
+                .or_default() += 1;
+        }
+        if missed.is_empty() {
+            return false;
+        }
+
+        self.each_checked_scalar(value, &mut |text| {
+            for found in pattern.find_iter(text) {
+                if let Some(count) = missed.get_mut(found.as_str().trim_matches(JSON_DELIMITERS)) {
+                    *count = count.saturating_sub(1);
+                }
+            }
+        });
+        missed.values().any(|count| *count > 0)
+    }
+
+    /// Visits the text of each scalar that is neither ignored nor allowed.
+    fn each_checked_scalar(&self, value: &AttributeValue<'_>, visit: &mut dyn FnMut(&str)) {
+        match value {
+            AttributeValue::Array(elements) => {
+                for element in elements.clone() {
+                    self.each_checked_scalar(&element, visit);
+                }
+            }
+            AttributeValue::Map(entries) => {
+                for entry in entries.clone().filter(|entry| !self.ignores(entry.key)) {
+                    self.each_checked_scalar(&entry.value, visit);
+                }
+            }
+            scalar => {
+                let text = scalar.to_text();
+                if !matches_any(&self.allowed_values, &text) {
+                    visit(&text);
+                }
+            }
+        }
+    }
+
     fn log_record(&self, record: &mut Message<'_, '_>) {
         let mut report = RedactionReport::nothing(self.summary);
         let body = Fields::new(record.bytes()).filter(|field| field.number == BODY_FIELD);
         let body = body.last().and_then(|field| field.value.bytes());
-        let body = body.and_then(|body| self.value("", body, &mut report));
+        let body = body.and_then(|body| self.body(&AttributeValue::new(body), &mut report));
         record.attributes(|list| {
-            self.redact(list);
+            self.redact(list, self.summary);
             report.write_summary(list, BODY);
         });
         if let Some(body) = body {
-            record.set_message(BODY_FIELD, body);
+            record.set_message(BODY_FIELD, body.into_bytes().into_owned());
         }
     }
 
-    /// Returns the replacement for a value in a body, if it changes. `path` is empty for the body
-    /// itself.
-    fn value(&self, path: &str, value: &[u8], report: &mut RedactionReport) -> Option<Vec<u8>> {
-        match AttributeValue::new(value) {
-            AttributeValue::Map(_) => rewrite_elements(value, MAP, |pair| {
-                let Attribute { key, value } = Attribute::new(pair);
-                let path = join_path(path, key);
-                if self.ignores(key) {
-                    report.ignored.record(&path);
-                    return ElementOutcome::Kept;
-                }
-                if !self.allows(key) {
-                    report.removed.record(&path);
-                    return ElementOutcome::Removed;
-                }
-
-                let changed = if matches_any(&self.blocked_key_patterns, key) {
-                    report.masked.record(&path);
-                    Some(encode_text(
-                        &self.mask.mask_all(value.as_str().unwrap_or_default()),
-                    ))
-                } else {
-                    let value = Fields::new(pair).filter(|field| field.number == 2);
-                    let value = value.last().and_then(|field| field.value.bytes());
-                    value.and_then(|value| self.value(&path, value, report))
-                };
-                changed.map_or(ElementOutcome::Kept, |changed| {
-                    let mut pair = Vec::new();
-                    write::bytes(&mut pair, 1, key.as_bytes());
-                    write::bytes(&mut pair, 2, &changed);
-                    ElementOutcome::Changed(pair)
-                })
-            }),
-            AttributeValue::Array(_) => {
-                let mut index = 0;
-                rewrite_elements(value, LIST, |element| {
-                    let subscript = format!("[{index}]");
-                    let path = join_path(path, &subscript);
-                    index += 1;
-                    let changed = self.value(&path, element, report);
-                    changed.map_or(ElementOutcome::Kept, ElementOutcome::Changed)
-                })
-            }
-            value => {
-                let shown = value.to_text();
-                let is_body = path.is_empty();
-                if matches_any(&self.allowed_values, &shown) {
-                    if !is_body {
-                        report.allowed.record(path);
-                    }
-                    return None;
-                }
-                let masked = self.masked(&shown, |text| self.sanitizers.body(text))?;
-                report.masked.record(if is_body { "body" } else { path });
-                Some(encode_text(&masked))
-            }
+    fn body(
+        &self,
+        body: &AttributeValue<'_>,
+        report: &mut RedactionReport,
+    ) -> Option<Encoded<'static>> {
+        if body.has_elements() {
+            return self.nested(ValueOwner::Body, "", body, report);
         }
+        let text = body.to_text();
+        if matches_any(&self.allowed_values, &text) {
+            return None;
+        }
+        let masked = self.masked(&text, |text| self.sanitizers.body(text))?;
+        report.masked.record("body");
+        Some(masked)
+    }
+
+    /// Returns the replacement for an array, a map or one of their elements, if it changes.
+    fn nested(
+        &self,
+        owner: ValueOwner<'_>,
+        path: &str,
+        value: &AttributeValue<'_>,
+        report: &mut RedactionReport,
+    ) -> Option<Encoded<'static>> {
+        if !value.has_elements() {
+            return self.nested_scalar(owner, path, value, report);
+        }
+
+        let mut index = 0;
+        edit_elements(value, |key, element| {
+            let path = report.element_path(path, key, index);
+            index += 1;
+            match key {
+                Some(key) if self.ignores(key) => {
+                    report.ignored.record(&path);
+                    ElementChange::Keep
+                }
+                Some(key) if owner == ValueOwner::Body && !self.allows(key) => {
+                    report.removed.record(&path);
+                    ElementChange::Remove
+                }
+                Some(key) if matches_any(&self.blocked_key_patterns, key) => {
+                    report.masked.record(&path);
+                    self.mask_scalars(element).into()
+                }
+                _ => self.nested(owner, &path, element, report).into(),
+            }
+        })
+    }
+
+    fn nested_scalar(
+        &self,
+        owner: ValueOwner<'_>,
+        path: &str,
+        value: &AttributeValue<'_>,
+        report: &mut RedactionReport,
+    ) -> Option<Encoded<'static>> {
+        let text = match owner {
+            ValueOwner::Attribute { .. } if !self.all_types => Cow::Borrowed(value.as_str()?),
+            _ => value.to_text(),
+        };
+        if matches_any(&self.allowed_values, &text) {
+            report.allowed.record(path);
+            return None;
+        }
+        if let ValueOwner::JsonText(unmatched) = owner {
+            // Masking only a part could hide the rest from the patterns for the JSON text.
+            let mut patterns = unmatched.iter().map(|index| &self.blocked_values[*index]);
+            let is_blocked = patterns.any(|pattern| pattern.is_match(&text));
+            return is_blocked.then(|| self.mask_scalars(value)).flatten();
+        }
+        let masked = self.masked(&text, |text| match owner {
+            ValueOwner::Attribute { key, system } => self.sanitizers.attribute(key, text, system),
+            _ => self.sanitizers.body(text),
+        })?;
+        report.masked.record(path);
+        Some(masked)
+    }
+
+    /// Masks the value of a blocked key. Nothing inside it is exempt.
+    fn mask_scalars(&self, value: &AttributeValue<'_>) -> Option<Encoded<'static>> {
+        replace_scalars(value, &|scalar| {
+            Encoded::from(self.mask.mask_all(&scalar.to_text()).as_str())
+        })
     }
 
     fn allows(&self, key: &str) -> bool {
@@ -311,7 +453,7 @@ impl RedactionRules {
         &self,
         text: &'t str,
         sanitize: impl FnOnce(Cow<'t, str>) -> Cow<'t, str>,
-    ) -> Option<String> {
+    ) -> Option<Encoded<'static>> {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.blocked_values {
             if let Some(replaced) = self.mask.mask_matches(pattern, &masked) {
@@ -319,52 +461,10 @@ impl RedactionRules {
             }
         }
         let masked = sanitize(masked);
-        (masked != text).then(|| masked.into_owned())
+        (masked != text).then(|| Encoded::from(&*masked))
     }
 }
 
 fn matches_any(patterns: &[Regex], text: &str) -> bool {
     patterns.iter().any(|pattern| pattern.is_match(text))
-}
-
-fn join_path<'p>(path: &str, part: &'p str) -> Cow<'p, str> {
-    match path {
-        "" => part.into(),
-        path => [path, part].join(".").into(),
-    }
-}
-
-/// Encodes a string as an `AnyValue`.
-fn encode_text(text: &str) -> Vec<u8> {
-    let mut value = Vec::new();
-    write::bytes(&mut value, 1, text.as_bytes());
-    value
-}
-
-/// Rewrites the elements of the array or map in field `number`. Returns `None` if nothing changes.
-fn rewrite_elements(
-    value: &[u8],
-    number: u32,
-    mut change: impl FnMut(&[u8]) -> ElementOutcome,
-) -> Option<Vec<u8>> {
-    let list = Fields::new(value).filter(|field| field.number == number);
-    let list = list.last()?.value.bytes()?;
-    let mut out = Vec::new();
-    let mut is_changed = false;
-    for field in Fields::new(list) {
-        let part = field.value.bytes().filter(|_| field.number == 1);
-        match part.map_or(ElementOutcome::Kept, &mut change) {
-            ElementOutcome::Kept => out.extend_from_slice(field.raw),
-            ElementOutcome::Changed(part) => {
-                write::bytes(&mut out, 1, &part);
-                is_changed = true;
-            }
-            ElementOutcome::Removed => is_changed = true,
-        }
-    }
-    is_changed.then(|| {
-        let mut value = Vec::new();
-        write::bytes(&mut value, number, &out);
-        value
-    })
 }

@@ -88,6 +88,17 @@ impl RedactionReport {
         }
     }
 
+    /// Returns the path of an element of an array or map, or an empty string if the summary lists
+    /// no keys.
+    pub(super) fn element_path(&self, parent: &str, key: Option<&str>, index: usize) -> String {
+        let separator = if parent.is_empty() { "" } else { "." };
+        match key {
+            _ if self.summary != SummaryLevel::Debug => String::new(),
+            Some(key) => format!("{parent}{separator}{key}"),
+            None => format!("{parent}{separator}[{index}]"),
+        }
+    }
+
     /// Writes the summary, adding to that of any earlier processor.
     pub(super) fn write_summary(self, list: &mut AttributeList<'_>, names: [Names; 4]) {
         if matches!(self.summary, SummaryLevel::None | SummaryLevel::Silent) {

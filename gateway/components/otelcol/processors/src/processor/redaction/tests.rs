@@ -3,11 +3,17 @@
 use protos::{
     Attribute, AttributeValue, Fields, Signal,
     otlp::{
-        ExportLogsServiceRequest, ExportTraceServiceRequest, Message as _,
+        ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest,
+        Message as _,
         common::v1::{
             AnyValue, ArrayValue, InstrumentationScope, KeyValue, KeyValueList, any_value::Value,
         },
         logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
+        metrics::v1::{
+            Exemplar, ExponentialHistogram, ExponentialHistogramDataPoint, Gauge, Histogram,
+            HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics,
+            metric::Data,
+        },
         resource::v1::Resource,
         trace::v1::{
             ResourceSpans, ScopeSpans, Span,
@@ -182,6 +188,172 @@ fn nested_bodies_are_redacted() {
         attributes,
         "redaction.body.masked.keys=body redaction.body.masked.count=1"
     );
+}
+
+/// Redacts an attribute `a` with a value given as JSON. A resulting string is shown in quotes.
+fn redact_json(arguments: &str, json: &str) -> String {
+    use otelcol_shared::json_body::{Integers, parse_body, to_otlp_value};
+    let value = to_otlp_value(parse_body(json).unwrap(), Integers::Keep).unwrap();
+    let request = ExportTraceServiceRequest {
+        resource_spans: vec![ResourceSpans {
+            resource: Some(Resource {
+                attributes: vec![typed_attribute("a", value)],
+                ..Resource::default()
+            }),
+            ..ResourceSpans::default()
+        }],
+    };
+    let rules = build_rules(&format!("allowed_keys = [\"a\"]\n{arguments}")).unwrap();
+    let before = request.encode_to_vec();
+    let after = rules
+        .apply(Signal::Traces, &before, &mut protos::Unmetered)
+        .unwrap_or(before);
+    let request = ExportTraceServiceRequest::decode(&after[..]).unwrap();
+    let resource = request.resource_spans[0].resource.as_ref().unwrap();
+    let encoded = resource.attributes[0].encode_to_vec();
+    match Attribute::new(&encoded).value {
+        AttributeValue::Text(text) => format!("'{text}'"),
+        value => value.to_text().into_owned(),
+    }
+}
+
+#[test]
+fn nested_attributes_are_masked_and_keep_their_shape() {
+    const DIGITS: &str = "blocked_values = [`[0-9]+`]";
+    for (arguments, json, expected) in [
+        (DIGITS, r#"["x", "t1", 2, "y"]"#, r#"["x","t****",2,"y"]"#),
+        (
+            DIGITS,
+            r#"{"b": [{"c": "1"}], "d": true}"#,
+            r#"{"b":[{"c":"****"}],"d":true}"#,
+        ),
+        (
+            "blocked_values = [`[0-9]+`]\nallowed_values = [`^ok`]\nignored_keys = [`id`]",
+            r#"["ok1", "2", {"id": "3"}]"#,
+            r#"["ok1","****",{"id":"3"}]"#,
+        ),
+        (
+            "blocked_key_patterns = [`^pin$`]",
+            r#"[{"pin": 1, "user": "x"}]"#,
+            r#"[{"pin":"****","user":"x"}]"#,
+        ),
+        (
+            "blocked_key_patterns = [`^a$`]\nallowed_values = [`^ok`]\nignored_keys = [`id`]",
+            r#"["ok", 2, {"id": "3"}]"#,
+            r#"["****","****",{"id":"****"}]"#,
+        ),
+        (
+            "blocked_key_patterns = [`^a$`]\nhash_function = `md5`",
+            "1",
+            "'c4ca4238a0b923820dcc509a6f75849b'",
+        ),
+        (
+            "url_sanitizer {\nenabled = true\nattributes = [`a`]\n}",
+            r#"["/users/12?a=b"]"#,
+            r#"["/users/*"]"#,
+        ),
+    ] {
+        assert_eq!(redact_json(arguments, json), expected, "{arguments}");
+    }
+}
+
+#[test]
+fn all_types_mask_every_match_in_the_json_text() {
+    for (arguments, json, expected) in [
+        (
+            "blocked_values = [`[0-9]+`]",
+            r#"["t1", 2, true]"#,
+            r#"["t****","****",true]"#,
+        ),
+        (
+            r"blocked_values = [`Bearer \S+`]",
+            r#"["Bearer x"]"#,
+            r#"["****"]"#,
+        ),
+        (
+            "blocked_values = [`[0-9]+`]\nallowed_values = [`ok`]",
+            r#"["ok1", "2"]"#,
+            r#"["ok1","****"]"#,
+        ),
+        (
+            "blocked_values = [`\"pw\":\"[^\"]*\"`]\nblocked_key_patterns = [`pin`]",
+            r#"{"pin": 1, "pw": "x"}"#,
+            r#"'{"pin":"****",****}'"#,
+        ),
+        (
+            "blocked_values = [`t1`, `^[0-9]+$`]",
+            r#"{"t1": "4111"}"#,
+            r#"'{"****":"****"}'"#,
+        ),
+        (
+            "blocked_values = [`t1`]",
+            r#"{"t1": "t1"}"#,
+            r#"'{"****":"****"}'"#,
+        ),
+        (
+            "blocked_values = [`t1`]\nignored_keys = [`id`]",
+            r#"{"id": "t1"}"#,
+            r#"'{"id":"****"}'"#,
+        ),
+    ] {
+        let arguments = format!("redact_all_types = true\n{arguments}");
+        assert_eq!(redact_json(&arguments, json), expected, "{arguments}");
+    }
+}
+
+#[test]
+fn exemplars_are_redacted() {
+    let request = |user: &str| {
+        let exemplars = || {
+            vec![Exemplar {
+                filtered_attributes: vec![text_attribute("user", user)],
+                ..Exemplar::default()
+            }]
+        };
+        let data = [
+            Data::Gauge(Gauge {
+                data_points: vec![NumberDataPoint {
+                    exemplars: exemplars(),
+                    ..NumberDataPoint::default()
+                }],
+            }),
+            Data::Histogram(Histogram {
+                data_points: vec![HistogramDataPoint {
+                    exemplars: exemplars(),
+                    ..HistogramDataPoint::default()
+                }],
+                ..Histogram::default()
+            }),
+            Data::ExponentialHistogram(ExponentialHistogram {
+                data_points: vec![ExponentialHistogramDataPoint {
+                    exemplars: exemplars(),
+                    ..ExponentialHistogramDataPoint::default()
+                }],
+                ..ExponentialHistogram::default()
+            }),
+        ];
+        let metrics = data.map(|data| Metric {
+            data: Some(data),
+            ..Metric::default()
+        });
+        ExportMetricsServiceRequest {
+            resource_metrics: vec![ResourceMetrics {
+                scope_metrics: vec![ScopeMetrics {
+                    metrics: metrics.into(),
+                    ..ScopeMetrics::default()
+                }],
+                ..ResourceMetrics::default()
+            }],
+        }
+    };
+
+    let rules = build_rules("allow_all_keys = true\nblocked_values = [`.+@`]\nsummary = `info`");
+    let before = request("pat@example.com").encode_to_vec();
+    let after = rules
+        .unwrap()
+        .apply(Signal::Metrics, &before, &mut protos::Unmetered);
+    let after = ExportMetricsServiceRequest::decode(&after.unwrap()[..]).unwrap();
+    assert_eq!(after, request("****example.com"));
 }
 
 #[test]
