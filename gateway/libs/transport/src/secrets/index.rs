@@ -14,8 +14,9 @@ use super::{CHARACTERS_MIN, HIDDEN, names, unescape};
 /// How many layers of escapes are removed, as for a URL in a parameter or JSON in a JSON string.
 const ESCAPE_DEPTH: usize = 2;
 
-/// The last bytes of a form. Tokens of one issuer start alike, but end differently.
-type FormKey = [u8; CHARACTERS_MIN];
+/// The last bytes of a form, regardless of letter case. Tokens of one issuer start alike, but end
+/// differently.
+type FormKey = u64;
 
 #[derive(Default)]
 pub(super) struct SecretIndex {
@@ -27,6 +28,14 @@ pub(super) struct SecretIndex {
 struct SecretForm {
     bytes: Box<[u8]>,
     is_base64: bool,
+}
+
+impl SecretForm {
+    /// Ignores letter case, because some backends normalize a credential before they quote it.
+    fn is_suffix_of(&self, text: &[u8]) -> bool {
+        let start = text.len().checked_sub(self.bytes.len());
+        start.is_some_and(|start| text[start..].eq_ignore_ascii_case(&self.bytes))
+    }
 }
 
 impl SecretIndex {
@@ -94,14 +103,13 @@ impl SecretIndex {
         let mut covered = 0;
         for end in CHARACTERS_MIN..=text.len() {
             let head = &text[..end];
-            let key: Option<&FormKey> = head.last_chunk();
-            let Some(forms) = key.and_then(|key| self.forms.get(key)) else {
+            let Some(forms) = form_key(head).and_then(|key| self.forms.get(&key)) else {
                 continue;
             };
-            for form in forms.iter().filter(|form| head.ends_with(&form.bytes)) {
+            for form in forms.iter().filter(|form| form.is_suffix_of(head)) {
                 let range = end - form.bytes.len()..end;
                 if !form.is_base64 {
-                    found.extend((!names::is_name(text, &range)).then_some(range));
+                    found.extend((!names::is_name(text, &range, &form.bytes)).then_some(range));
                 } else if end > covered {
                     let whole = extend_base64(text, range);
                     covered = whole.end;
@@ -113,12 +121,24 @@ impl SecretIndex {
     }
 }
 
+fn form_key(text: &[u8]) -> Option<FormKey> {
+    // The two cases of an ASCII letter differ only in this bit.
+    const CASE_BITS: u64 = u64::from_le_bytes([0x20; CHARACTERS_MIN]);
+    Some(u64::from_le_bytes(*text.last_chunk()?) | CASE_BITS)
+}
+
 fn forms_of(secret: &str) -> impl Iterator<Item = (FormKey, SecretForm)> {
     let mut forms = vec![
         (secret.to_owned(), false),
         // HTML forms and Go's query strings encode a space like this.
         (secret.replace(' ', "+"), false),
     ];
+    if !secret.is_ascii() {
+        forms.extend([
+            (secret.to_lowercase(), false),
+            (secret.to_uppercase(), false),
+        ]);
+    }
     // The secret may be encoded together with other text, such as a user name, so it can start at
     // any byte of a base64 group. The characters that depend on that text are omitted.
     for offset in 0..3_usize {
@@ -132,7 +152,7 @@ fn forms_of(secret: &str) -> impl Iterator<Item = (FormKey, SecretForm)> {
 
     forms.into_iter().filter_map(|(text, is_base64)| {
         let bytes: Box<[u8]> = text.into_bytes().into();
-        let key: FormKey = *bytes.last_chunk()?;
+        let key = form_key(&bytes)?;
         Some((key, SecretForm { bytes, is_base64 }))
     })
 }
@@ -195,6 +215,33 @@ mod tests {
     }
 
     #[test]
+    fn other_letter_cases_are_hidden() {
+        for secret in [SECRET, "Xk29fLq0Zr"] {
+            let index = index_of(&[secret]);
+            for form in [secret.to_lowercase(), secret.to_uppercase()] {
+                assert_eq!(index.hide(&format!("bad {form}.")), "bad (secret).");
+            }
+        }
+    }
+
+    #[test]
+    fn hexadecimal_is_hidden() {
+        let index = index_of(&[SECRET]);
+        let digits: Vec<String> = SECRET.bytes().map(|byte| format!("{byte:02x}")).collect();
+        for separator in ["", " ", ":", "-"] {
+            let form = digits.join(separator);
+            for template in ["*", "bad * failed", "é 0x*", "id*", "00*f"] {
+                for form in [form.clone(), form.to_uppercase()] {
+                    let message = template.replace('*', &form);
+                    assert_eq!(index.hide(&message), template.replace('*', HIDDEN));
+                }
+            }
+        }
+        let trace = "trace 91d6039a01f57163ec02db197e5481ff";
+        assert!(matches!(index.hide(trace), Cow::Borrowed(_)));
+    }
+
+    #[test]
     fn overlapping_secrets_leave_no_rest() {
         let index = index_of(&["Abcd1234Efgh", "1234Efgh5678", "bcd1234E"]);
         assert_eq!(index.hide("Abcd1234Efgh5678!"), "(secret)!");
@@ -233,6 +280,7 @@ mod tests {
             "prometheus_build_info and kube-prometheus",
             "http://prometheus:9090 or /etc/prometheus or prometheus://a",
             "prometheus = 1, prometheus=2",
+            "PROMETHEUS_URL is not set",
             "module.a/loki.write.Xk29fLq0Zr is unhealthy",
         ] {
             assert_eq!(index.hide(name), name);

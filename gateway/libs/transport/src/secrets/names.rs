@@ -10,10 +10,10 @@ const WORD_BYTES_MAX: usize = 20;
 /// How much text before a label is searched for a component type.
 const TYPE_BYTES_MAX: usize = 64;
 
-/// Whether the match of a secret is a name or a part of one.
-pub(super) fn is_name(text: &[u8], range: &Range<usize>) -> bool {
+/// Whether the match of a secret, in any letter case, is a name or a part of one.
+pub(super) fn is_name(text: &[u8], range: &Range<usize>, secret: &[u8]) -> bool {
     let before = &text[..range.start];
-    let secret = &text[range.clone()];
+    let matched = &text[range.clone()];
     let after = &text[range.end..];
     // This is the position of a password in an address.
     if after.starts_with(b"@") {
@@ -26,7 +26,8 @@ pub(super) fn is_name(text: &[u8], range: &Range<usize>) -> bool {
     let is_key = [&b"="[..], b" =", b"://"]
         .iter()
         .any(|separator| after.starts_with(separator));
-    is_word(secret) && (is_key || continues(before.iter().rev()) || continues(after.iter()))
+    (is_word(secret) || is_word(matched))
+        && (is_key || continues(before.iter().rev()) || continues(after.iter()))
 }
 
 /// Whether a string looks like a word or a name, as `Password1` and `eu-west-1` do.

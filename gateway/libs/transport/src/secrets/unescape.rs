@@ -1,7 +1,9 @@
 //! Removes escapes from a text, and maps positions in the result back to the original. Invalid
 //! escapes are kept, because the text is a message that only quotes encoded parts.
 
-use std::ops::Range;
+use std::{iter, ops::Range};
+
+use super::CHARACTERS_MIN;
 
 /// Decodes the escape after its first byte, and returns it with the rest of the text.
 type EscapeDecoder = fn(&[u8]) -> Option<(Unescaped, &[u8])>;
@@ -34,14 +36,74 @@ impl UnescapedText {
             let (end, original_end) = self.ends[..count].last().copied().unwrap_or_default();
             original_end + position - end
         };
-        original(range.start)..original(range.end)
+        // A range ends before the separator that follows its last byte.
+        let first = self.ends.partition_point(|(end, _)| *end < range.end);
+        let end = match self.ends.get(first) {
+            Some(&(end, original_end)) if end == range.end => original_end,
+            _ => original(range.end),
+        };
+        original(range.start)..end
     }
 }
 
 /// Returns the text once for each kind of escape in it, without the escapes of that kind.
 pub(super) fn variants(text: &[u8]) -> impl Iterator<Item = UnescapedText> {
     let decoders = DECODERS.into_iter();
-    decoders.filter_map(move |(marker, decode)| unescape(text, marker, decode))
+    let escapes = decoders.filter_map(move |(marker, decode)| unescape(text, marker, decode));
+    // A word before the digits can end in one, as `id` does.
+    let hexadecimal = (0..2).filter_map(move |skipped| decode_hexadecimal(text, skipped));
+    escapes.chain(hexadecimal)
+}
+
+/// Decodes the runs of hexadecimal bytes that are long enough for a secret, except for the first
+/// `skipped` digits of each.
+fn decode_hexadecimal(text: &[u8], skipped: usize) -> Option<UnescapedText> {
+    let mut bytes = Vec::new();
+    let mut ends = Vec::new();
+    let mut copied = 0;
+    let mut at = 0;
+    while at < text.len() {
+        let digits = text[at..]
+            .iter()
+            .take_while(|byte| byte.is_ascii_hexdigit())
+            .count();
+        let start = at + skipped;
+        if digits == 0
+            || hexadecimal_bytes(text, start)
+                .nth(CHARACTERS_MIN - 1)
+                .is_none()
+        {
+            at += digits + 1;
+            continue;
+        }
+
+        bytes.extend_from_slice(&text[copied..start]);
+        for (byte, end) in hexadecimal_bytes(text, start) {
+            // A second entry for the same position skips the separator.
+            ends.push((bytes.len(), end - 2));
+            bytes.push(byte);
+            ends.push((bytes.len(), end));
+            copied = end;
+        }
+        at = copied;
+    }
+    if ends.is_empty() {
+        return None;
+    }
+    bytes.extend_from_slice(&text[copied..]);
+    Some(UnescapedText { bytes, ends })
+}
+
+/// Returns each byte of a run such as `6162` or `61:62`, with the position after its digits.
+fn hexadecimal_bytes(text: &[u8], start: usize) -> impl Iterator<Item = (u8, usize)> {
+    let read = move |at: usize| {
+        let digit = |at: usize| char::from(*text.get(at)?).to_digit(16);
+        Some((u8::try_from(digit(at)? * 16 + digit(at + 1)?).ok()?, at + 2))
+    };
+    iter::successors(read(start), move |&(_, end)| {
+        let has_separator = matches!(text.get(end), Some(b' ' | b':' | b'-'));
+        read(end + usize::from(has_separator))
+    })
 }
 
 fn unescape(text: &[u8], marker: u8, decode: EscapeDecoder) -> Option<UnescapedText> {
