@@ -31,6 +31,10 @@ pub enum RelabelAction {
     /// Drops the item if the source labels equal `target_label`.
     #[keyword("dropequal")]
     DropEqual,
+    /// Drops the item if the source labels are a comma-separated list that contains the value of
+    /// `target_label`. Prometheus has no such action, and a regular expression cannot replace it.
+    #[keyword("droplisted")]
+    DropListed,
     /// Sets `target_label` to the hash of the source labels modulo `modulus`.
     #[keyword("hashmod")]
     HashMod,
@@ -118,7 +122,7 @@ pub struct RelabelRule {
 
 impl RelabelAction {
     fn is_equality(self) -> bool {
-        matches!(self, Self::KeepEqual | Self::DropEqual)
+        matches!(self, Self::KeepEqual | Self::DropEqual | Self::DropListed)
     }
 
     fn needs_target(self) -> bool {
@@ -171,6 +175,9 @@ impl RelabelRule {
             RelabelAction::Drop => return !pattern.matches(self.input(labels, joined), search),
             RelabelAction::KeepEqual => return labels.value(target) == self.input(labels, joined),
             RelabelAction::DropEqual => return labels.value(target) != self.input(labels, joined),
+            RelabelAction::DropListed => {
+                return !list_contains(self.input(labels, joined), labels.value(target));
+            }
             RelabelAction::Replace => self.replace(labels, scratch),
             RelabelAction::LabelMap => self.map(labels, scratch),
             RelabelAction::LabelDrop => labels.retain_names(|name| !pattern.matches(name, search)),
@@ -281,6 +288,12 @@ fn single_character(mut letters: impl Iterator<Item = char>, unchanged: char) ->
         (Some(letter), None) => letter,
         _ => unchanged,
     }
+}
+
+/// Whether a comma-separated list has this element. A missing label is in no list.
+fn list_contains(list: &[u8], value: &[u8]) -> bool {
+    let mut elements = list.split(|byte| *byte == b',');
+    !value.is_empty() && elements.any(|element| element.trim_ascii() == value)
 }
 
 /// Validates a rule as Alloy does.

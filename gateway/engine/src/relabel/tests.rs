@@ -114,6 +114,28 @@ fn rules_match_prometheus() {
 }
 
 #[test]
+fn droplisted_matches_whole_elements() {
+    let rule = RelabelRule::new(RuleSettings {
+        action: RelabelAction::DropListed,
+        source_labels: vec!["list".to_owned()],
+        target_label: "name".to_owned(),
+        ..RuleSettings::default()
+    })
+    .unwrap();
+    for (list, name, is_retained) in [
+        ("audit", "audit", false),
+        ("proxy, audit ,init", "audit", false),
+        ("audit-log,web2", "audit", true),
+        ("", "audit", true),
+        ("audit,", "", true),
+    ] {
+        let mut labels: LabelSet = [("list", list), ("name", name)].into_iter().collect();
+        let actual = rule.apply(&mut labels, &mut RelabelScratch::default());
+        assert_eq!(actual, is_retained, "{name} in {list}");
+    }
+}
+
+#[test]
 fn invalid_rules_name_the_argument() {
     let with_action = |action| RuleSettings {
         action,

@@ -248,12 +248,13 @@ pub(crate) fn field_relabel_rules<'a>(
 }
 
 /// Adds components that discover the log files of this node's pods, and returns their targets.
-/// `node` is an expression.
+/// `node` is an expression. With `has_namespaces`, the rules can read the labels of namespaces.
 pub(crate) fn add_pod_discovery(
     wiring: &mut PipelineWiring,
     key: &str,
     node: &str,
     selector: BlockBody,
+    has_namespaces: bool,
     rules: Vec<BlockBody>,
 ) -> String {
     let key = block_label(key);
@@ -266,6 +267,11 @@ pub(crate) fn add_pod_discovery(
     let mut discovery = BlockBody::default();
     discovery.set("role", quote("pod"));
     discovery.block("selectors", selectors);
+    if has_namespaces {
+        let mut metadata = BlockBody::default();
+        metadata.set("namespace", "true");
+        discovery.block("attach_metadata", metadata);
+    }
     wiring
         .sources
         .push(GeneratedBlock::new("discovery.kubernetes", &key, discovery));

@@ -20,6 +20,7 @@ pub(crate) use settings::read;
 use crate::{
     Exists, ReadFiles,
     body::BlockBody,
+    report::{misplaced_filter, states_filter},
     scalar::VariableSyntax,
     table::{
         Converter, FieldMapping, collect_keys, elsewhere, group, ignored, inexact, moved,
@@ -124,7 +125,8 @@ pub(crate) fn convert(
     (converter, body)
 }
 
-/// Converts a section for which `fields` has all keys that affect events. Others are only warnings.
+/// Converts a section for which `fields` has all keys that affect events. Others are only warnings,
+/// unless they are filters.
 fn convert_section(
     converter: &mut Converter,
     fields: &[FieldMapping],
@@ -133,7 +135,14 @@ fn convert_section(
     let mut known = Vec::new();
     collect_keys(fields, &mut known);
     for entry in section.entries() {
-        if !known.contains(&entry.key.as_str()) {
+        if known.contains(&entry.key.as_str()) {
+            continue;
+        }
+        if states_filter(entry) {
+            converter
+                .report
+                .error(entry.line, misplaced_filter(&entry.key));
+        } else {
             let help = suggest_similar_name(&entry.key, known.iter().copied());
             let message = format!(
                 "`{}` is ignored: it has no effect here in Filebeat either{help}",

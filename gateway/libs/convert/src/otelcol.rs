@@ -223,9 +223,9 @@ fn check_pipelines(converter: &mut Converter, root: &YamlNode) {
         let key = entry.key.as_str();
         if !matches!(key, "receivers" | "processors" | "exporters") {
             let message = format!(
-                "unknown pipeline key `{key}` is ignored: expected `receivers`, `processors` or `exporters`"
+                "unknown pipeline key `{key}`: expected `receivers`, `processors` or `exporters`"
             );
-            converter.report.inexact(entry.line, message);
+            converter.report.error(entry.line, message);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use crate::yaml::{MapEntry, ReadFlag};
+use crate::yaml::{MapEntry, NodeContent, ReadFlag, YamlNode};
 
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,7 +12,7 @@ pub enum DiagnosticLevel {
     /// The result behaves differently in operation.
     Warning,
     /// The result only approximates a setting. This fails a conversion, but not a gateway that runs
-    /// the source file directly.
+    /// the source file directly. An exclusion, filter or mask is never only inexact.
     Inexact,
     /// Something is missing from the result, or is only approximated.
     Error,
@@ -54,6 +54,44 @@ impl fmt::Display for Diagnostic {
     }
 }
 
+/// Whether a key of a source file excludes or removes data. Ignoring such a key is an error, even if
+/// the source program ignores it too, because the result would send data that its author withheld.
+pub(crate) fn is_filter_key(key: &str) -> bool {
+    const KEYS: [&str; 8] = [
+        "drop_event",
+        "drop_fields",
+        "include_fields",
+        "include_files",
+        "include_lines",
+        "include_matches",
+        "keep_keys",
+        "remove_keys",
+    ];
+    let name = key.rsplit('.').next().unwrap_or(key);
+    name.starts_with("exclude") || KEYS.contains(&name)
+}
+
+/// Whether an entry, or one nested in it, excludes or removes data.
+pub(crate) fn states_filter(entry: &MapEntry) -> bool {
+    is_filter_key(&entry.key) && !entry.value.is_off() || contains_filter(&entry.value)
+}
+
+/// Whether a map or list has an entry that [`states_filter`].
+pub(crate) fn contains_filter(node: &YamlNode) -> bool {
+    match &node.content {
+        NodeContent::Scalar { .. } => false,
+        NodeContent::List(elements) => elements.iter().any(contains_filter),
+        NodeContent::Map(entries) => entries.iter().any(states_filter),
+    }
+}
+
+/// The error for a key that [`states_filter`], but that has no effect where it is.
+pub(crate) fn misplaced_filter(key: &str) -> String {
+    format!(
+        "`{key}` has no effect here, so the data that it filters would be sent; correct, move or remove it"
+    )
+}
+
 /// Collects diagnostics.
 #[derive(Debug, Default)]
 pub(crate) struct ConversionReport {
@@ -93,7 +131,8 @@ impl ConversionReport {
         self.add(DiagnosticLevel::Warning, line, message);
     }
 
-    /// Adds a warning at the end of the conversion if a key has a value that was never read.
+    /// Adds a warning at the end of the conversion if a key has a value that was never read, or an
+    /// error if that is a filter.
     pub(crate) fn expect_read(&mut self, entry: &MapEntry) {
         let value = &entry.value;
         if value.text().is_some_and(|text| !text.is_empty()) || value.children().next().is_some() {
@@ -119,7 +158,12 @@ impl ConversionReport {
     /// Returns the diagnostics in source order.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         for (key, line, read) in std::mem::take(&mut self.expected_reads) {
-            if !read.is_set() {
+            if read.is_set() {
+                continue;
+            }
+            if is_filter_key(&key) {
+                self.error(line, misplaced_filter(&key));
+            } else {
                 let reason = "it has no effect on the converted configuration";
                 self.warn(line, format!("`{key}` is ignored: {reason}"));
             }

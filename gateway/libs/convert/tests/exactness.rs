@@ -29,6 +29,20 @@ fn check_inexact(format: Format, source: &str, cause: &str) {
     assert!(conversion.runnable(false).is_some(), "{source}\n{report}");
 }
 
+/// Asserts that `cause` also stops a gateway that runs the file.
+#[track_caller]
+fn check_error(format: Format, source: &str, cause: &str) {
+    let conversion = convert(format, source, &[], |_| true);
+    let mut diagnostics = conversion.diagnostics.iter();
+    let is_reported =
+        diagnostics.any(|it| it.level == DiagnosticLevel::Error && it.message.contains(cause));
+    assert!(
+        is_reported,
+        "expected {cause:?} for\n{source}\n{}",
+        conversion.report(false)
+    );
+}
+
 fn vector(transform: &str, sink: &str) -> String {
     format!(
         "sources:\n  in: {{type: file, include: [a.log]}}\n\
@@ -201,7 +215,6 @@ fn prometheus_rules_that_remove_job() {
 #[test]
 fn approximations_fail_a_conversion_but_still_run() {
     let pass = "type: filter, condition: 'true'";
-    let deleted = "type: remap, source: 'del(.host); .env = .host'";
     let pushed = "service: {telemetry: {metrics: {readers: [{periodic: {}}]}}}";
 
     for (format, source, cause) in [
@@ -210,7 +223,6 @@ fn approximations_fail_a_conversion_but_still_run() {
             vector("type: sample, rate: 2", TEXT_SINK),
             "at random",
         ),
-        (Format::Vector, vector(deleted, TEXT_SINK), "deleted field"),
         (
             Format::Vector,
             vector(pass, "out_of_order_action: drop"),
@@ -218,18 +230,8 @@ fn approximations_fail_a_conversion_but_still_run() {
         ),
         (
             Format::Vector,
-            "sources: {a: {type: kubernetes_logs}}".to_owned(),
-            "exclude",
-        ),
-        (
-            Format::Vector,
             "sources: {a: {type: prometheus_scrape}}".to_owned(),
             "`job`",
-        ),
-        (
-            Format::Vector,
-            vector("type: filter, condition: '.code == 500'", TEXT_SINK),
-            "as strings",
         ),
         (
             Format::Vector,
@@ -311,6 +313,133 @@ fn unconverted_redactions_do_not_run() {
         let conversion = convert(format, &source, &[], |_| true);
         assert!(conversion.runnable(false).is_none(), "{source}");
         assert!(conversion.runnable(true).is_some(), "{source}");
+    }
+}
+
+#[test]
+fn filters_that_are_not_converted_do_not_run() {
+    let source = |settings: &str| format!("sources: {{a: {{{settings}}}}}");
+    for (file, cause) in [
+        (
+            vector("type: filter, condition: '.code == 500'", TEXT_SINK),
+            "as strings",
+        ),
+        (
+            vector(
+                r#"type: filter, condition: "match(.message, r'\\w')""#,
+                TEXT_SINK,
+            ),
+            "ASCII",
+        ),
+        (
+            vector("type: remap, source: 'del(.host); .env = .host'", TEXT_SINK),
+            "deleted field",
+        ),
+        (
+            source("type: journald, include_matches: {A: [b], C: [d]}"),
+            "several fields",
+        ),
+        (
+            source("type: journald, exclude_units: ['${A}']"),
+            "`exclude_units`",
+        ),
+        (
+            source("type: docker_logs, exclude_containers: ['${A}']"),
+            "`exclude_containers`",
+        ),
+        (
+            source("type: file, include: [a], ignore_older_secs: '${A}'"),
+            "`ignore_older_secs`",
+        ),
+    ] {
+        check_error(Format::Vector, &file, cause);
+    }
+
+    for (input, rest, cause) in [
+        (
+            "type: filestream, exclude_files: [a]",
+            "",
+            "`exclude_files`",
+        ),
+        (
+            "type: log, prospector.scanner.exclude_files: [a]",
+            "",
+            "`prospector`",
+        ),
+        ("type: log, exclude_line: [a]", "", "`exclude_line`"),
+        ("type: log", "exclude_lines: [a]", "`exclude_lines`"),
+        (
+            "type: log",
+            "processors: {drop_fields: {fields: [a]}}",
+            "not a list",
+        ),
+    ] {
+        let file = format!(
+            "filebeat.inputs: [{{paths: [/a], {input}}}]\noutput.logstash.hosts: ['a:1']\n{rest}"
+        );
+        check_error(Format::Filebeat, &file, cause);
+    }
+
+    for (directives, cause) in [
+        (
+            "<source>;@type http;cors_allow_origins a;</source>",
+            "`cors_allow_origins`",
+        ),
+        ("<source>;@type forward;exclude a;</source>", "`exclude`"),
+        (
+            r"<source>;@type forward;</source>;<match a>;@type rewrite_tag_filter;<rule>;key a;pattern /\ba/;tag b;</rule>;</match>",
+            "only ASCII",
+        ),
+    ] {
+        check_error(Format::Fluentd, &directives.replace(';', "\n"), cause);
+    }
+
+    let view = "service: {telemetry: {metrics: {views: [{stream: {aggregation: {drop: }}}]}}}";
+    check_error(Format::Otelcol, view, "a view that drops");
+}
+
+#[test]
+fn vector_exclusions_are_converted() {
+    let convert_source = |settings: &str| {
+        let source = format!("sources: {{a: {{{settings}}}}}");
+        let conversion = convert(Format::Vector, &source, &[], |_| true);
+        let text = conversion.runnable(false).unwrap();
+        text.replace(char::is_whitespace, "")
+    };
+
+    check(Format::Vector, "sources: {a: {type: kubernetes_logs}}", "");
+    let pods = convert_source("type: kubernetes_logs");
+    for expected in [
+        "attach_metadata{namespace=true}",
+        r#"["__meta_kubernetes_namespace_label_vector_dev_exclude"]regex="true"action="drop""#,
+        r#"_vector_dev_exclude_containers"]target_label="__meta_kubernetes_pod_container_name"action="droplisted""#,
+    ] {
+        assert!(pods.contains(expected), "{expected} in {pods}");
+    }
+    let pods = convert_source("type: kubernetes_logs, insert_namespace_fields: false");
+    assert!(!pods.contains("namespace"), "{pods}");
+
+    for (include, exclude, expected) in [
+        ("/log/*.log", "/log/a*.log", "/log/a*.log"),
+        ("/log/**/*.log", "/log/*.tmp.log", "/log/{*,*/**/*}.tmp.log"),
+        ("/log/*", "*.gz", "{*,*/**/*}.gz"),
+        ("/log/*", "**/a.gz", "**/a.gz"),
+    ] {
+        let text = convert_source(&format!(
+            "type: file, include: ['{include}'], exclude: ['{exclude}']"
+        ));
+        assert!(
+            text.contains(&format!("__path_exclude__=\"{expected}\"")),
+            "{text}"
+        );
+    }
+
+    for empty in [
+        "type: docker_logs, exclude_containers: []",
+        "type: journald, exclude_units: []",
+    ] {
+        let text = convert_source(empty);
+        assert!(!text.contains("drop"), "{text}");
     }
 }
 
@@ -538,7 +667,8 @@ fn fluentd_directives() {
         (grep("/a(?!b)/"), "specific to Ruby"),
         (grep("/(?m)a.b/"), "specific to Ruby"),
         (grep("/[a-z&&[^b]]/"), "specific to Ruby"),
-        (grep(r"/\ba/"), "only ASCII"),
+        (grep(r"/\ba/"), ""),
+        (parser(r"@type regexp;expression /\b(?<a>.)/"), "only ASCII"),
         (parser("@type msgpack"), "of the type"),
         (parser("@type grok"), "`grok_pattern`"),
         (parser("@type grok;grok_pattern %{OTHER:a}"), "`OTHER`"),
@@ -825,7 +955,7 @@ fn collector_filter_lists_are_converted_or_reported() {
 #[test]
 fn collector_pipeline_mistakes_are_reported() {
     let source = collector_logs("", "").replace("processors: [", "processor: [");
-    check_inexact(Format::Otelcol, &source, "unknown pipeline key `processor`");
+    check_error(Format::Otelcol, &source, "unknown pipeline key `processor`");
     let conversion = convert(Format::Otelcol, "receivers: {otlp: }", &[], |_| true);
     assert!(
         conversion

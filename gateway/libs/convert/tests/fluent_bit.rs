@@ -68,6 +68,8 @@ fn settings_convert_exactly() {
         ("Generic.Encoding GBK;DB /a.db;DB.Sync off", "", ""),
         ("Docker_Mode on;Multiline_Flush 5", "", ""),
         ("", "Name grep;Match *;Regex log (?!a)", ""),
+        ("", "Name grep;Match *;Regex log ^[^[]", ""),
+        ("", r"Name grep;Match *;Exclude log \bDEBUG\b", ""),
         ("", "Name modify;Match *;Move_To_Start a;Move_To_End b", ""),
         ("Tag app.*", "Name lua;Match db.*;Script a.lua", ""),
         ("", "Name grep;Regex log a", ""),
@@ -95,14 +97,6 @@ fn approximations_fail_a_conversion_but_still_run() {
             "`use_journal`",
         ),
         ("[FILTER];Name grep;Match a;Match *", "only the last"),
-        (
-            "[FILTER];Name grep;Match *;Logical_Op or;Regex a b;Exclude c d",
-            "separately",
-        ),
-        (
-            "[INPUT];Name systemd;Systemd_Filter A=1;Systemd_Filter B=2",
-            "combined with AND",
-        ),
         ("[INPUT];Name syslog;Mode udp;Parser own", "RFC 3164"),
         ("[INPUT];Name kubernetes_events", "timestamps"),
         ("[INPUT];Name opentelemetry;Tag_Key a", "fixed tag"),
@@ -111,7 +105,6 @@ fn approximations_fail_a_conversion_but_still_run() {
             "not opened",
         ),
         ("[OUTPUT];Name loki;Match *;AWS_Auth false", "`aws_auth`"),
-        ("[FILTER];Name grep;Match *;Regex log ^[^[]", "Go syntax"),
         (
             "Parser p;[PARSER];Name p;Format regex;Regex (?<a>[^[]*)",
             "Go syntax",
@@ -128,10 +121,7 @@ fn approximations_fail_a_conversion_but_still_run() {
             "[OUTPUT];Name loki;Match *;Labels ${UNSET:-a=b}",
             "read now",
         ),
-        (
-            "[OUTPUT];Name loki;Match *;Label_Keys $a[0];Remove_Keys $b[0]",
-            "array index",
-        ),
+        ("[OUTPUT];Name loki;Match *;Label_Keys $a[0]", "array index"),
     ] {
         let source = format!("{TAIL};{sections};{LOKI}");
         run(&source);
@@ -139,6 +129,46 @@ fn approximations_fail_a_conversion_but_still_run() {
         let report = conversion.report(false);
         assert!(report.contains(cause), "{source}\n{report}");
         assert_eq!(conversion.accepted(false), None, "{source}");
+    }
+}
+
+#[test]
+fn filters_that_are_not_converted_do_not_run() {
+    for (sections, cause) in [
+        (
+            "[FILTER];Name grep;Match *;Logical_Op or;Regex a b;Exclude c d",
+            "one filter for each kind",
+        ),
+        ("[FILTER];Name grep;Match *;Regex log (a", "nested classes"),
+        (
+            r"[FILTER];Name modify;Match *;Remove_Regex \bkey",
+            "only ASCII",
+        ),
+        (
+            "[INPUT];Name systemd;Systemd_Filter A=1;Systemd_Filter B=2",
+            "combined with AND",
+        ),
+        (
+            "[OUTPUT];Name loki;Match *;Remove_Keys $b[0]",
+            "cannot be removed",
+        ),
+        (
+            "[FILTER];Name kubernetes;Match *;K8S-Logging.Exclude maybe",
+            "`on` or `off`",
+        ),
+        (
+            "[FILTER];Name kubernetes;Match *;Exclude_Path a",
+            "`exclude_path`",
+        ),
+        (
+            "[INPUT];Name forward;[FILTER];Name kubernetes;Match *;K8S-Logging.Exclude on;Kube_Tag_Prefix app.",
+            "excluded ones would be sent",
+        ),
+    ] {
+        let conversion = convert(&format!("{TAIL};{sections};{LOKI}"));
+        let report = conversion.report(false);
+        assert!(report.contains(cause), "{sections}\n{report}");
+        assert_eq!(conversion.runnable(false), None, "{sections}");
     }
 }
 

@@ -145,7 +145,7 @@ fn dropping_rule(body: &[DisplayStatement], labels: &BTreeMap<&str, &str>) -> Op
             // These can change any label, so later rules cannot be predicted.
             "labelmap" | "labelkeep" => return None,
             "labeldrop" => known.retain(|name, _| matches_regex(body, name) == Some(false)),
-            "dropequal" | "keepequal" => {}
+            "dropequal" | "droplisted" | "keepequal" => {}
             _ => {
                 known.remove(string_attribute(body, "target_label").unwrap_or_default());
             }

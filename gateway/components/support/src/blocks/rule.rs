@@ -8,7 +8,8 @@ use crate::ArgumentError;
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RuleBlock {
-    /// Relabeling action to perform.
+    /// Relabeling action to perform. `droplisted`, which is specific to Corten, drops an item if the
+    /// source labels are a comma-separated list that contains the value of `target_label`.
     #[attr(default = RelabelAction::Replace)]
     pub action: RelabelAction,
     /// Modulus applied to the hash in the `hashmod` action.

@@ -17,7 +17,10 @@ use super::{
 use crate::{
     ReadFiles,
     body::{BlockBody, GeneratedBlock, block_label, list, quote},
-    table::{Converter, FieldMapping, also, elsewhere, group, ignored, moved, texts, unsupported},
+    report::{misplaced_filter, states_filter},
+    table::{
+        Converter, FieldMapping, also, custom, elsewhere, group, ignored, moved, texts, unsupported,
+    },
     yaml::YamlNode,
 };
 
@@ -87,6 +90,16 @@ const LOG: &[FieldMapping] = &[
     elsewhere("max_bytes"),
     elsewhere("symlinks"),
     moved("prospector", OTHER_TYPE),
+    custom("prospector", |converter, input, _| {
+        if let Some(entry) = input
+            .peek("prospector")
+            .filter(|entry| states_filter(entry))
+        {
+            converter
+                .report
+                .error(entry.line, misplaced_filter(&entry.key));
+        }
+    }),
     ignored("allow_deprecated_use", "Corten supports this input"),
     moved("parsers", OTHER_TYPE),
 ];
@@ -128,7 +141,10 @@ const FILESTREAM: &[FieldMapping] = &[
     ),
     moved("json", OTHER_TYPE),
     moved("multiline", OTHER_TYPE),
-    moved("exclude_files", OTHER_TYPE),
+    unsupported(
+        "exclude_files",
+        "Filebeat ignores it for this input type; move it to `prospector.scanner`",
+    ),
     moved("tail_files", OTHER_TYPE),
 ];
 

@@ -9,6 +9,7 @@ use super::{
     settings::{check_references, list_at, non_empty, read_flag},
 };
 use crate::{
+    report::contains_filter,
     table::Converter,
     yaml::{NodeContent, YamlNode},
 };
@@ -126,7 +127,11 @@ fn convert_list(
         && let Some(first) = parent.get(key).and_then(|map| map.entries().first())
         && first.key.parse::<usize>().is_err()
     {
-        converter.report.warn(first.line, "`processors` is ignored, as in Filebeat, because it is not a list; start each processor with a dash");
+        if parent.get(key).is_some_and(contains_filter) {
+            converter.report.error(first.line, "`processors` is not a list, so its filters would have no effect; start each processor with a dash");
+        } else {
+            converter.report.warn(first.line, "`processors` is ignored, as in Filebeat, because it is not a list; start each processor with a dash");
+        }
         return Vec::new();
     }
 

@@ -92,9 +92,9 @@ fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
 
     if matches!(operator.as_str(), "and" | "or") {
         if rules.windows(2).any(|pair| pair[0].0 != pair[1].0) {
-            filter.approximate(
+            filter.reject(
                 "logical_op",
-                "Fluent Bit cannot combine `regex` with `exclude`, so each kind applies separately",
+                "Fluent Bit cannot combine `regex` with `exclude`; use one filter for each kind",
             );
         }
         for (kind, negation) in [("regex", "not "), ("exclude", "")] {

@@ -230,9 +230,9 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
         .eq_ignore_ascii_case("or")
         && has_several_fields
     {
-        input.approximate(
+        input.reject(
             "systemd_filter",
-            "different fields are combined with AND; use one input for each field",
+            "different fields would be combined with AND; use one input for each field",
         );
     }
 

@@ -96,6 +96,12 @@ pub(super) fn convert(
     ));
     if is_on(filter, "k8s-logging.exclude", false) {
         exclude_annotated(&mut fields);
+        if may_miss_pods(root, filter) {
+            filter.reject(
+                "k8s-logging.exclude",
+                "pods are identified only by the path of their log in a record's tag, so excluded ones would be sent",
+            );
+        }
     }
     for key in ["labels", "annotations"] {
         if !is_on(filter, key, true) {
@@ -124,6 +130,23 @@ pub(super) fn convert(
         lookup.push_parameter(key.to_owned(), value.to_owned(), filter.line);
     }
     add_metadata(&lookup, pods, next, components)
+}
+
+/// Whether the filter identifies pods by something else than the path of their log. A `tail` input
+/// always knows that path.
+fn may_miss_pods(root: &Directive, filter: &Directive) -> bool {
+    let has_own_tags = filter.is_set("regex_parser")
+        || filter.constant("kube_tag_prefix").is_some_and(|prefix| {
+            !prefix.ends_with("var.log.containers.") && !prefix.ends_with("var.log.pods.")
+        });
+    let has_other_input = || {
+        super::label_plugins(root, "input").iter().any(|input| {
+            !metrics::is_input(input.settings)
+                && plugin_name(input.settings) != "tail"
+                && InputTags::of_logs(input).may_match(filter)
+        })
+    };
+    (has_own_tags || filter.is_set("use_journal")) && has_other_input()
 }
 
 /// The most specific annotation applies.

@@ -166,7 +166,12 @@ fn has_array_index(output: &Directive, key: &str, accessor: &str) -> bool {
     let mut subscripts = accessor.split('[').skip(1);
     let has_index = !accessor.starts_with("$TAG[")
         && subscripts.any(|text| text.starts_with(|first: char| first.is_ascii_digit()));
-    if has_index {
+    if has_index && crate::report::is_filter_key(key) {
+        output.reject(
+            key,
+            "an element of an array cannot be removed; remove the whole field",
+        );
+    } else if has_index {
         output.approximate(key, "an entry with an array index is ignored");
     }
     has_index

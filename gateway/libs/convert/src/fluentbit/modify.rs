@@ -6,7 +6,7 @@ use crate::{
     events::escape_regex,
     fluentd::{
         directive::Directive,
-        patterns::ruby_regex,
+        patterns::filter_regex,
         statements::{StatementGroup, member_path},
         strings::{is_dynamic, ottl_literal},
     },
@@ -88,7 +88,7 @@ fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
                 group.set("body", &first);
             }
             "remove_regex" => {
-                if let Some(regex) = ruby_regex(filter, operation, key) {
+                if let Some(regex) = filter_regex(filter, operation, key) {
                     group.push(format!("delete_matching_keys(body, {})", quote(&regex)));
                 }
             }

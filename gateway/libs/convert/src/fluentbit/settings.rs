@@ -7,11 +7,13 @@ use crate::{
     fluentd::{
         directive::Directive,
         parse_call::ParseCall,
-        patterns::{compile_regex, ruby_regex, split_flags, translate_regex},
+        patterns::{
+            compile_regex, filter_regex, needs_unicode, ruby_regex, split_flags, translate_regex,
+        },
         statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
         strings::{is_dynamic, ottl_literal},
     },
-    report::DiagnosticLevel,
+    report::{DiagnosticLevel, is_filter_key},
 };
 
 pub(super) fn plugin_name(plugin: &Directive) -> String {
@@ -37,6 +39,10 @@ pub(super) fn is_on(plugin: &Directive, key: &str, default: bool) -> bool {
         Some(text) => crate::scalar::parse_boolean(text),
     };
     value.unwrap_or_else(|| {
+        if is_filter_key(key) {
+            plugin.reject(key, "expected `on` or `off`");
+            return default;
+        }
         let state = if default { "on" } else { "off" };
         plugin.approximate(
             key,
@@ -115,13 +121,40 @@ pub(super) fn field_matches(
     let path = field.path();
     let pattern = delimit_regex(pattern);
     let mut call = ParseCall::new(&path, "fluentd", "regex");
-    let matches = if set_backtracking_pattern(&mut call, plugin, &pattern) {
+    let (source, flags) = split_flags(&pattern);
+    let needs_backtracking = needs_unicode(source) || translate_regex(source, flags).is_none();
+    let matches = if needs_backtracking && call.set_ruby_pattern(plugin, source, flags) {
         format!("Len({}) > 0", call.into_expression())
     } else {
-        let regex = go_regex(plugin, key, &pattern).unwrap_or_default();
+        let pattern = if needs_backtracking {
+            escape_unopened_classes(&pattern)
+        } else {
+            pattern
+        };
+        let regex = filter_regex(plugin, key, &pattern).unwrap_or_default();
         format!("IsMatch({path}, {})", quote(&regex))
     };
     format!("({} and IsString({path}) and {matches})", field.exists())
+}
+
+/// Escapes the inner bracket of a class such as `[^[]`, in a pattern that is invalid in Ruby. That
+/// bracket can only be a literal.
+fn escape_unopened_classes(pattern: &str) -> String {
+    let mut escaped = String::new();
+    let mut in_class = false;
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        if character == '[' && in_class && characters.as_str().starts_with(']') {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+        match character {
+            '\\' => escaped.extend(characters.next()),
+            '[' | ']' => in_class = character == '[',
+            _ => {}
+        }
+    }
+    escaped
 }
 
 /// Sets a pattern that only the backtracking engine runs exactly, and returns whether it is one.
@@ -199,8 +232,9 @@ pub(super) fn expand_template(
 pub(super) fn tag_regex(plugin: &Directive) -> Option<String> {
     let mut patterns = Vec::new();
     if let Some(source) = plugin.constant("match_regex") {
-        patterns
-            .extend(go_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
+        patterns.extend(
+            filter_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")),
+        );
     }
     if let Some(wildcard) = plugin.constant("match") {
         let parts: Vec<_> = wildcard

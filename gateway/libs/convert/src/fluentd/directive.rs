@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use super::strings::{alloy_expression, is_dynamic, is_ruby};
 use crate::{
     body::{BlockBody, quote},
-    report::{ConversionReport, DiagnosticLevel},
+    report::{ConversionReport, DiagnosticLevel, is_filter_key, misplaced_filter},
     yaml,
 };
 
@@ -30,6 +30,13 @@ struct Parameter {
     resolved: Option<String>,
     line: usize,
     is_used: Cell<bool>,
+}
+
+impl Parameter {
+    fn is_off(&self) -> bool {
+        matches!(self.value.as_str(), "" | "0")
+            || crate::scalar::parse_boolean(&self.value) == Some(false)
+    }
 }
 
 impl Directive {
@@ -93,6 +100,13 @@ impl Directive {
             value = Some(self.read(parameter));
         }
         value
+    }
+
+    /// Whether a parameter has a value that is not off. This does not count as reading it.
+    pub(crate) fn is_set(&self, key: &str) -> bool {
+        self.parameters
+            .iter()
+            .any(|it| it.key == key && !it.is_off())
     }
 
     /// The parameters with any of these keys, in their order.
@@ -324,7 +338,8 @@ impl Directive {
         });
     }
 
-    /// Ignores the parameters that nothing has read, and whose key and value `select` accepts.
+    /// Ignores the parameters that nothing has read, and whose key and value `select` accepts. A
+    /// filter among them is an error.
     pub(crate) fn report_unread(
         &self,
         level: DiagnosticLevel,
@@ -336,7 +351,16 @@ impl Directive {
         }
         for parameter in &self.parameters {
             let key = &parameter.key;
-            if select(key, &parameter.value) && !parameter.is_used.replace(true) {
+            if !select(key, &parameter.value) || parameter.is_used.replace(true) {
+                continue;
+            }
+            if is_filter_key(key) && !parameter.is_off() {
+                self.report_line(
+                    DiagnosticLevel::Error,
+                    parameter.line,
+                    misplaced_filter(key),
+                );
+            } else {
                 let message = format!("`{key}` is ignored: {reason}");
                 self.report_line(level, parameter.line, message);
             }

@@ -2,9 +2,9 @@
 
 use super::{
     directive::Directive,
-    parse_call::{IS_PARSED, PARSED},
+    parse_call::{IS_PARSED, PARSED, ParseCall},
     parsers::ParserSettings,
-    patterns::{compile_regex, ruby_regex, tag_condition},
+    patterns::{compile_regex, filter_regex, needs_unicode, split_flags, tag_condition},
     statements::{RecordField, StatementGroup},
     strings::ottl_literal,
     transformer,
@@ -83,8 +83,14 @@ pub(super) fn build_match(
     pattern: &str,
     group: &mut StatementGroup,
 ) -> Option<String> {
-    let regex = ruby_regex(rule, "pattern", pattern)?;
     let mut value = group.stringify(path);
+    let (source, flags) = split_flags(pattern);
+    let mut call = ParseCall::new(&value, "fluentd", "regex");
+    if needs_unicode(source) && call.set_ruby_pattern(rule, source, flags) {
+        return Some(format!("Len({}) > 0", call.into_expression()));
+    }
+
+    let regex = filter_regex(rule, "pattern", pattern)?;
     // Ruby sees no empty line after a final line break, which Docker's records have.
     if compile_regex(&regex)?.is_match("") {
         value = format!(r#"TrimSuffix({value}, "\n")"#);

@@ -56,7 +56,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
     let origins = source.array("cors_allow_origins");
     if !origins.is_empty() {
         if !origins.iter().any(|it| it == "*") {
-            source.report(DiagnosticLevel::Inexact, "`cors_allow_origins` only sets the CORS headers, whereas Fluentd also refuses other origins; restrict clients with `auth`");
+            source.report(DiagnosticLevel::Error, "`cors_allow_origins` only sets the CORS headers, whereas Fluentd also refuses other origins; allow `*`, and restrict clients with `auth` or a proxy");
         }
         let mut cors = BlockBody::default();
         cors.set(

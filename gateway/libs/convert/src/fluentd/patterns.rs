@@ -13,7 +13,7 @@ pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
     }
     let convert = |pattern: &str| {
         if pattern.starts_with('/') {
-            return ruby_regex(directive, &directive.name, pattern)
+            return filter_regex(directive, &directive.name, pattern)
                 .map(|_| format!(r"\A{}\z", pattern.trim_matches('/')));
         }
         Some(format!("^{}$", translate_glob(pattern)?))
@@ -85,21 +85,40 @@ pub(crate) fn translate_regex(source: &str, flags: &str) -> Option<String> {
 
 /// Converts the regular expression in the parameter `key`.
 pub(crate) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
+    convert_regex(directive, key, text, DiagnosticLevel::Inexact)
+}
+
+/// Like [`ruby_regex`], for a pattern that selects or removes data, and must therefore be exact.
+pub(crate) fn filter_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
+    convert_regex(directive, key, text, DiagnosticLevel::Error)
+}
+
+/// Reports an approximation at `level`.
+fn convert_regex(
+    directive: &Directive,
+    key: &str,
+    text: &str,
+    level: DiagnosticLevel,
+) -> Option<String> {
     let (source, flags) = split_flags(text);
     let Some(regex) = translate_regex(source, flags) else {
         directive.reject(key, "the regular expression is invalid or specific to Ruby; remove lookarounds, backreferences, nested classes and flags other than a final `i` or `m`");
         return None;
     };
-    if [r"\b", r"\B", "[[:"]
-        .into_iter()
-        .any(|it| source.contains(it))
-    {
+    if needs_unicode(source) {
         directive.report(
-            DiagnosticLevel::Inexact,
-            &format!("word boundaries and POSIX classes in `{key}` recognise only ASCII letters"),
+            level,
+            &format!("word boundaries and POSIX classes in `{key}` recognise only ASCII letters; use an explicit character class"),
         );
     }
     Some(regex)
+}
+
+/// Whether a pattern has syntax that follows Unicode in Ruby, but only ASCII in Go.
+pub(crate) fn needs_unicode(source: &str) -> bool {
+    [r"\b", r"\B", "[[:"]
+        .into_iter()
+        .any(|it| source.contains(it))
 }
 
 /// Whether a pattern has syntax that Go accepts with another meaning.

@@ -2,7 +2,7 @@
 
 use super::{
     directive::Directive,
-    patterns::{compile_regex, ruby_regex},
+    patterns::{compile_regex, filter_regex},
     statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
     strings::{HOSTNAME, ottl_literal},
 };
@@ -42,7 +42,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
         let value = group.stringify(&RecordField::new(rule, "key", rule.required("key")).path());
         let template = rule.required_text("tag");
         let is_inverted = rule.flag("invert", false);
-        let Some(regex) = ruby_regex(rule, "pattern", rule.required("pattern")) else {
+        let Some(regex) = filter_regex(rule, "pattern", rule.required("pattern")) else {
             continue;
         };
 

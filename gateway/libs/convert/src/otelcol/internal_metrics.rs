@@ -145,6 +145,19 @@ fn configured_servers(
         return Vec::new();
     }
     converter.part(METRICS, metrics);
+    let views = metrics
+        .get("views")
+        .map(YamlNode::elements)
+        .unwrap_or_default();
+    for stream in views.iter().filter_map(|view| view.get("stream")) {
+        let drops = stream
+            .get("aggregation")
+            .is_some_and(|it| it.entry("drop").is_some());
+        if drops || stream.get("attribute_keys").is_some() {
+            let message = "a view that drops metrics or attributes is not converted; remove it, and filter them in the scraper";
+            converter.report.error(stream.line, message);
+        }
+    }
 
     let mut servers = Vec::new();
     let mut pushers = Vec::new();

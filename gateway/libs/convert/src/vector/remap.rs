@@ -141,7 +141,7 @@ fn check_deleted_fields(converter: &mut Converter, statements: &[(usize, VrlStat
                     .iter()
                     .any(|gone| gone == path || is_below(path, gone))
                 {
-                    converter.report.inexact(*line, MESSAGE);
+                    converter.report.error(*line, MESSAGE);
                 }
             }),
             _ => {}

@@ -289,12 +289,12 @@ fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     let parsed = vrl::parse_condition(text)?;
     let template = condition::to_template(&parsed)?;
     if condition::depends_on_types(&parsed) {
-        let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`";
-        converter.report.inexact(node.line, message);
+        let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`; check the stages that `corten convert --bypass-errors` generates";
+        converter.report.error(node.line, message);
     }
     if let Some(reason) = approximations::dialect_difference(&parsed) {
         let message = format!("this condition is not converted exactly: {reason}");
-        converter.report.inexact(node.line, message);
+        converter.report.error(node.line, message);
     }
     Some(template)
 }

@@ -52,10 +52,36 @@ fn add_relabel(
     }
 }
 
-/// Builds a regular expression that matches any of the strings.
-fn one_of(node: &YamlNode) -> String {
-    let texts = node.elements().iter().filter_map(YamlNode::text);
-    texts.map(escape_regex).collect::<Vec<_>>().join("|")
+/// Returns the strings of a list that becomes a regular expression, in which a variable would be
+/// literal text.
+fn constant_list<'a>(converter: &mut Converter, source: &'a MapEntry, key: &str) -> Vec<&'a str> {
+    let elements = source
+        .value
+        .get(key)
+        .map(YamlNode::elements)
+        .unwrap_or_default();
+    let texts: Vec<_> = elements.iter().filter_map(YamlNode::text).collect();
+    if texts.iter().any(|text| converter.variables.are_in(text)) {
+        let message = format!("`{key}` is not converted if it has a variable; substitute it");
+        converter.report.error(source.line, message);
+    }
+    texts
+}
+
+/// Converts a pattern in `exclude`, whose `*` also matches slashes in Vector.
+fn exclusion_glob(pattern: &str, includes: &[&str]) -> String {
+    let depth = |path: &str| path.matches('/').count();
+    let has_variables = pattern.contains('$') || includes.iter().any(|path| path.contains('$'));
+    let is_as_deep = |include: &&str| !include.contains("**") && depth(include) == depth(pattern);
+    if !has_variables && includes.iter().all(is_as_deep) {
+        return pattern.to_owned();
+    }
+
+    let segments = pattern.split('/').map(|segment| match segment {
+        "**" => segment.to_owned(),
+        _ => segment.replace('*', "{*,*/**/*}"),
+    });
+    segments.collect::<Vec<_>>().join("/")
 }
 
 /// Reports the settings that rename a source's fields or change how its lines are assembled.
@@ -113,23 +139,25 @@ pub(super) fn convert_file(
     convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
 
-    let exclude = source
-        .value
-        .get("exclude")
-        .map(YamlNode::elements)
-        .unwrap_or_default();
-    let exclude = match exclude {
-        [] => None,
-        [one] => Some(converter.text(one)),
-        several => {
-            let paths: Vec<_> = several.iter().filter_map(YamlNode::text).collect();
-            Some(
-                converter
-                    .variables
-                    .expression(&format!("{{{}}}", paths.join(","))),
-            )
-        }
+    let paths = |key: &str| -> Vec<&str> {
+        let elements = source.value.get(key).map(YamlNode::elements);
+        elements
+            .unwrap_or_default()
+            .iter()
+            .filter_map(YamlNode::text)
+            .collect()
     };
+    let includes = paths("include");
+    let excludes: Vec<_> = paths("exclude")
+        .into_iter()
+        .map(|pattern| exclusion_glob(pattern, &includes))
+        .collect();
+    let exclude = match excludes.as_slice() {
+        [] => None,
+        [one] => Some(one.clone()),
+        several => Some(format!("{{{}}}", several.join(","))),
+    };
+    let exclude = exclude.map(|pattern| converter.variables.expression(&pattern));
 
     let mut targets = Vec::new();
     for path in source
@@ -164,7 +192,8 @@ pub(super) fn convert_file(
 
     let mut matching = BlockBody::default();
     matching.set("enabled", "true");
-    let age = ["ignore_older_secs", "ignore_older"].map(|key| source.value.text_of(key));
+    let age =
+        ["ignore_older_secs", "ignore_older"].map(|key| converter.constant(&source.value, key));
     if let Some(age) = age.iter().find_map(|age| parse_seconds(age)) {
         matching.set("ignore_older_than", quote(&syntax::format_duration(age)));
     }
@@ -248,6 +277,29 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
     ("host", "__meta_kubernetes_pod_node_name"),
 ];
 
+/// The rules for the labels and the annotation that exclude a pod, a namespace or containers.
+fn pod_exclusion_rules(has_namespaces: bool) -> Vec<BlockBody> {
+    let mut rules = Vec::new();
+    for kind in ["pod"]
+        .into_iter()
+        .chain(has_namespaces.then_some("namespace"))
+    {
+        let label = format!("__meta_kubernetes_{kind}_label_vector_dev_exclude");
+        rules.push(filter_rule(&label, "true", "drop"));
+    }
+
+    let annotation = "__meta_kubernetes_pod_annotation_vector_dev_exclude_containers";
+    let mut containers = BlockBody::default();
+    containers.set("source_labels", list(&[quote(annotation)]));
+    containers.set(
+        "target_label",
+        quote("__meta_kubernetes_pod_container_name"),
+    );
+    containers.set("action", quote("droplisted"));
+    rules.push(containers);
+    rules
+}
+
 pub(super) fn convert_kubernetes_logs(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
@@ -287,10 +339,7 @@ pub(super) fn convert_kubernetes_logs(
             "use_apiserver_cache",
             "Corten watches pods instead of polling for them",
         ),
-        ignored(
-            "insert_namespace_fields",
-            "only the fields that are used become labels",
-        ),
+        elsewhere("insert_namespace_fields"),
     ];
 
     convert_settings(converter, FIELDS, source);
@@ -301,9 +350,6 @@ pub(super) fn convert_kubernetes_logs(
         "beginning",
         "set `tail_from_end` in the generated configuration",
     );
-
-    let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
-    converter.report.inexact(source.line, message);
 
     let mut selector = BlockBody::default();
     let mut node = match source.value.get("self_node_name") {
@@ -317,12 +363,9 @@ pub(super) fn convert_kubernetes_logs(
         selector.set("label", converter.text(labels));
     }
 
-    // As in Vector, a pod can exclude itself with this label.
-    let mut rules = vec![filter_rule(
-        "__meta_kubernetes_pod_label_vector_dev_exclude",
-        "true",
-        "drop",
-    )];
+    // Without namespace fields, Vector does not watch namespaces, and may lack the permission.
+    let has_namespaces = source.value.text_of("insert_namespace_fields") != "false";
+    let mut rules = pod_exclusion_rules(has_namespaces);
     rules.extend(events::field_relabel_rules(&vector.read, POD_FIELDS));
     for start in vector.pod_labels().collect::<BTreeSet<_>>() {
         let mut rule = BlockBody::default();
@@ -335,8 +378,14 @@ pub(super) fn convert_kubernetes_logs(
         rules.push(rule);
     }
 
-    let targets =
-        events::add_pod_discovery(&mut vector.wiring, &source.key, &node, selector, rules);
+    let targets = events::add_pod_discovery(
+        &mut vector.wiring,
+        &source.key,
+        &node,
+        selector,
+        has_namespaces,
+        rules,
+    );
     for key in ["include_paths_glob_patterns", "exclude_paths_glob_patterns"] {
         if let Some(entry) = source.value.entry(key) {
             let message = format!(
@@ -419,7 +468,7 @@ pub(super) fn convert_journald(
         let message = "matches on several fields are not converted: Vector accepts an entry that \
             has any of them, and the generated configuration requires all; use one source per \
             field";
-        converter.report.inexact(source.line, message);
+        converter.report.error(source.line, message);
     }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
     converter.report.inexact(source.line, message);
@@ -448,9 +497,10 @@ pub(super) fn convert_journald(
         .collect();
     meta.push(("host", "__journal__hostname"));
     let mut rules = events::field_relabel_rules(&vector.read, &meta);
-    if let Some(units) = source.value.get("exclude_units") {
-        let units = units.elements().iter().filter_map(YamlNode::text);
+    let units = constant_list(converter, source, "exclude_units");
+    if !units.is_empty() {
         let units: Vec<_> = units
+            .into_iter()
             .map(|unit| escape_regex(&full_unit_name(unit)))
             .collect();
         rules.push(filter_rule(UNIT, &units.join("|"), "drop"));
@@ -521,12 +571,14 @@ pub(super) fn convert_docker_logs(
         ("include_containers", "keep"),
         ("exclude_containers", "drop"),
     ] {
-        if let Some(names) = source.value.get(setting) {
+        let names = constant_list(converter, source, setting);
+        if !names.is_empty() {
+            let names: Vec<_> = names.into_iter().map(escape_regex).collect();
             // Vector matches a prefix of the ID or the name. Docker's names start with a slash.
             let labels = [quote("__meta_docker_container_id"), quote(NAME)];
             let mut rule = BlockBody::default();
             rule.set("source_labels", list(&labels));
-            rule.set("regex", quote(&format!("(.*;/)?({}).*", one_of(names))));
+            rule.set("regex", quote(&format!("(.*;/)?({}).*", names.join("|"))));
             rule.set("action", quote(action));
             choices.push(rule);
         }
