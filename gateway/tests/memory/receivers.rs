@@ -321,6 +321,17 @@ async fn remote_write_to_otlp() {
         snappy(&field(1, [labels, field(2, "").repeat(count)].concat()))
     };
     assert_bounded(&pipeline, Http("/api/v1/write", PROTOBUF), COPIES, input).await;
+    let input = |count: usize| {
+        let series = |id: usize| {
+            let labels = [
+                pair(1, "__name__", "up"),
+                pair(1, "instance", id.to_string()),
+            ];
+            field(1, [labels.concat(), field(2, "")].concat())
+        };
+        snappy(&(0..count).flat_map(series).collect::<Vec<u8>>())
+    };
+    assert_bounded(&pipeline, Http("/api/v1/write", PROTOBUF), TINY / 10, input).await;
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ mod group;
 mod options;
 mod resource;
 mod scrape_report;
+mod size;
 mod write;
 
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ use resource::ResourceBuilder;
 
 pub use options::ConversionOptions;
 pub use resource::Origin;
+pub use size::converted_size;
 
 /// The prefix of all labels that describe a scope.
 const SCOPE_PREFIX: &str = "otel_scope_";
@@ -93,21 +95,6 @@ pub fn convert_with(body: &[u8], origin: &Origin, options: ConversionOptions<'_>
         points,
         dropped,
     }
-}
-
-/// Estimates the memory that [`convert`] needs, in bytes. Every data point repeats the labels of its
-/// series.
-pub fn converted_size(body: &[u8]) -> usize {
-    const POINT_BYTES: usize = 128;
-    const COPIES: usize = 3;
-    let points = series(body).map(|series| {
-        let labels = series.labels().iter();
-        let labels: usize = labels
-            .map(|(name, value)| name.len() + value.len() + 8)
-            .sum();
-        (series.items() as usize).saturating_mul(POINT_BYTES + COPIES * labels)
-    });
-    points.fold(body.len(), usize::saturating_add)
 }
 
 /// Reads the metric metadata in a request.
@@ -236,9 +223,10 @@ impl<'a> ConversionState<'a> {
         }
 
         let known = self.family_of(key.name);
+        let mut exemplars = Some(series);
         for histogram in series.histograms() {
             let family = self.family(resource, key, known, OtlpType::from_native(histogram));
-            family.native(series, histogram);
+            family.native(labels, histogram, exemplars.take());
         }
 
         let mut exemplars = Some(series);

@@ -77,6 +77,26 @@ pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
     }
 }
 
+/// The most bytes that the buckets of a native histogram take in OTLP.
+pub(super) fn encoded_size_max(histogram: &[u8]) -> usize {
+    // An empty bucket takes one byte. Any other can grow from a one-byte delta to a full varint.
+    const COUNT_BYTES_MAX: usize = 10;
+
+    let is_float = is_float(histogram);
+    let sides = [POSITIVE, NEGATIVE].map(|numbers| {
+        let mut first = None;
+        let mut width = 0;
+        let mut count = 0;
+        for (index, _) in buckets(histogram, numbers, is_float) {
+            width = width.max(index - *first.get_or_insert(index));
+            count += 1;
+        }
+        (width as usize).min(BUCKETS_MAX) + COUNT_BYTES_MAX * count
+    });
+    // Each custom bound also gets a count.
+    sides.iter().sum::<usize>() + 2 * histogram.len()
+}
+
 fn is_float(histogram: &[u8]) -> bool {
     Fields::new(histogram).any(|found| found.number == 2)
 }

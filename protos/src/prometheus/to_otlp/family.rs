@@ -249,9 +249,13 @@ impl<'a> FamilyBuilder<'a> {
         &mut self.groups[index]
     }
 
-    /// Adds a native histogram.
-    pub(super) fn native(&mut self, series: SeriesView<'a>, histogram: HistogramView<'a>) {
-        let labels = series.labels();
+    /// Adds a native histogram, with the exemplars of `series`.
+    pub(super) fn native(
+        &mut self,
+        labels: Labels<'a>,
+        histogram: HistogramView<'a>,
+        series: Option<SeriesView<'a>>,
+    ) {
         if is_stale(histogram.sum()) {
             self.end_native(labels, histogram.timestamp());
             return;
@@ -263,7 +267,9 @@ impl<'a> FamilyBuilder<'a> {
             OtlpType::Custom => buckets::write_custom(&mut point, histogram.encoded()),
             _ => buckets::write_exponential(&mut point, histogram.encoded()),
         }
-        write_exemplars(&mut point, self.form.fields().1, series);
+        if let Some(series) = series {
+            write_exemplars(&mut point, self.form.fields().1, series);
+        }
         self.push(&point);
     }
 

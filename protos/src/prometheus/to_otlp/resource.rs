@@ -131,7 +131,7 @@ impl<'a> ResourceBuilder<'a> {
             job,
             instance,
             attributes: attributes.into_iter().collect(),
-            scopes: IndexMap::new(),
+            scopes: IndexMap::with_capacity(1),
             scope_attributes: HashMap::new(),
         }
     }
@@ -183,7 +183,7 @@ impl<'a> ResourceBuilder<'a> {
         self.scopes.entry(identity).or_insert_with(|| ScopeBuilder {
             key,
             has_label_attributes: labels.is_some(),
-            families: Vec::new(),
+            families: Vec::with_capacity(1),
             index: HashMap::new(),
         })
     }

@@ -195,19 +195,20 @@ impl RequestTranslator {
 
         let mut series = accepted.body.map_or(Cow::Borrowed(body), Cow::Owned);
         let known = target_info::resolve(&self.target_info, &self.tenant, &series);
-        // They are copied into the request, and then into the resources.
-        let known_bytes: usize = known.iter().map(|info| 3 * info.len()).sum();
-        check_memory((series.len() + converted_size(&series) + known_bytes) as u64)?;
+        let known_bytes: usize = known.iter().map(|info| info.len()).sum();
+        check_memory(2 * (series.len() + known_bytes) as u64)?;
         for info in known {
             series.to_mut().extend_from_slice(&info);
         }
+        let origin = Origin::default();
+        check_memory(converted_size(&series, &origin).saturating_add(series.len()) as u64)?;
 
         let mut options = ConversionOptions::default();
         options.scope_name = SCOPE;
         options.scope_version = env!("CARGO_PKG_VERSION");
         options.reads_scope_labels = true;
         options.is_remote_write = true;
-        let converted = convert_with(&series, &Origin::default(), options);
+        let converted = convert_with(&series, &origin, options);
 
         let dropped = accepted.rejected + converted.dropped.total();
         let reason = accepted.reason.as_deref();

@@ -57,7 +57,7 @@ impl ConversionArguments {
     ) -> Result<Converted, Refusal> {
         let labelled = self.set_external_labels(body, memory)?;
         let body = labelled.as_deref().unwrap_or(body);
-        memory.reserve(converted_size(body))?;
+        memory.reserve(converted_size(body, origin))?;
 
         let legacy_attributes: Vec<_> = self
             .legacy_attributes
