@@ -49,7 +49,10 @@ pub struct DecodedPush {
 /// If it is not a valid push request.
 pub fn weigh_protobuf(body: &[u8]) -> Result<u64, ComponentError> {
     let counts = protos::loki::check(body)?;
-    let overhead = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
+    let labels = protos::loki::streams(body).flat_map(|stream| stream.labels());
+    let labels = labels.filter(|byte| **byte == b'=').count() as u64;
+    let pairs = counts.pairs + counts.streams + labels;
+    let overhead = counts.entries * ENTRY_BYTES + pairs * PAIR_BYTES;
     // A vector grows by doubling.
     Ok(body.len() as u64 + 2 * overhead)
 }
@@ -514,5 +517,21 @@ mod tests {
         assert_eq!(text(b"a\xffb"), "a\u{fffd}b");
         let push = read_json(b"{\"streams\":[{\"values\":[[\"1\",\"a\xffb\"]]}]}").unwrap();
         assert_eq!(push.streams[0].entries[0].line, "a\u{fffd}b");
+    }
+
+    #[test]
+    fn each_label_of_a_protobuf_stream_is_charged() {
+        let labels: Vec<_> = (0..1000).map(|name| format!("l{name}=\"v\"")).collect();
+        let mut stream = Vec::new();
+        protos::write::bytes(
+            &mut stream,
+            1,
+            format!("{{{}}}", labels.join(",")).as_bytes(),
+        );
+        let mut body = Vec::new();
+        protos::write::bytes(&mut body, 1, &stream);
+
+        let held = read_protobuf(&body).streams[0].labels.memory_size();
+        assert!(weigh_protobuf(&body).unwrap() > held as u64);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::batch::{Codec, CodecError, Labels, LokiEntry};
+use engine::batch::{Codec, CodecError, Labels, LokiEntry, LokiStream};
 use indexmap::IndexMap;
 use otelcol_shared::{
     log_request::LogRequestBuilder,
@@ -16,6 +16,9 @@ use support::{
 };
 
 use crate::receiver::admission::BodyFormat;
+
+/// The memory of a decoded attribute and of its entry in a map, without its text.
+const ATTRIBUTE_BYTES: usize = 192;
 
 /// The form of a request after its `Content-Encoding` is removed.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +46,13 @@ impl PushEncoding {
             bytes: budget.heap,
             limit: budget.heap,
         };
-        let push = self.decode(body, &mut memory)?;
+        let mut push = self.decode(body, &mut memory)?;
+        for stream in &mut push.streams {
+            stream.labels.retain(|name, _| !name.starts_with("__"));
+        }
+        // Only one record is decoded at a time.
+        let attributes_max = push.streams.iter().map(attributes_max).max();
+        memory.charge((attributes_max.unwrap_or_default() * ATTRIBUTE_BYTES) as u64)?;
 
         let now = clock::nanoseconds();
         let mut request = LogRequestBuilder::default();
@@ -102,12 +111,17 @@ fn malformed(error: impl ToString) -> FormatError {
     FormatError::new(error.to_string())
 }
 
+/// The most attributes that a record of this stream has.
+fn attributes_max(stream: &LokiStream) -> usize {
+    let metadata = stream.entries.iter().map(|entry| entry.metadata.len());
+    stream.labels.iter().count() + metadata.max().unwrap_or_default()
+}
+
 fn log_record(labels: &Labels, entry: &LokiEntry, keeps_time: bool, now: u64) -> LogRecord {
-    let labels = labels.iter().filter(|(name, _)| !name.starts_with("__"));
     let metadata = entry.metadata.iter();
     let metadata = metadata.map(|(name, value)| (name.as_str(), value.as_str()));
     // Structured metadata overrides a label of the same name.
-    let attributes: IndexMap<&str, &str> = labels.chain(metadata).collect();
+    let attributes: IndexMap<&str, &str> = labels.iter().chain(metadata).collect();
 
     let time = u64::try_from(entry.timestamp_nanoseconds).ok();
     LogRecord {
