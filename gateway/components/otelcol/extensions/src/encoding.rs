@@ -7,10 +7,11 @@ use protos::otlp::{
     common::v1::{AnyValue, any_value::Value},
     logs::v1::LogRecord,
 };
+use support::clock;
 
-fn log_record(body: Option<Value>, observed_time_unix_nano: u64) -> LogRecord {
+fn log_record(body: Option<Value>) -> LogRecord {
     LogRecord {
-        observed_time_unix_nano,
+        observed_time_unix_nano: clock::log_time(),
         body: Some(AnyValue { value: body }),
         ..LogRecord::default()
     }

@@ -43,7 +43,6 @@ use otelcol_shared::{
 };
 use protos::{MemoryMeter, lenient::repair_json};
 use serde_json::{Deserializer, value::RawValue};
-use support::clock;
 
 use super::log_record;
 
@@ -140,7 +139,7 @@ impl Arguments {
         } else {
             Integers::ToDouble
         };
-        let record = log_record(to_otlp_value(json, integers), clock::nanoseconds());
+        let record = log_record(to_otlp_value(json, integers));
         memory.reserve(request.push(&record))?;
         memory.release(parsed_bytes);
         Ok(())

@@ -43,7 +43,7 @@ use otelcol_shared::{
 };
 use protos::otlp::common::v1::any_value::Value;
 use regex::Regex;
-use support::{ArgumentError, charset::Charset, clock};
+use support::{ArgumentError, charset::Charset};
 
 use super::log_record;
 
@@ -129,11 +129,10 @@ impl LogDecoder for TextDecoder {
         }
         let (text, ..) = encoding.decode(document);
 
-        let now = clock::nanoseconds();
         let mut request = LogRequestBuilder::default();
         let mut add = |line: &str| {
             let body = Value::StringValue(self.charset.text(line.to_owned()));
-            memory.reserve(request.push(&log_record(Some(body), now)))
+            memory.reserve(request.push(&log_record(Some(body))))
         };
         let mut start = 0;
         for separator in self
