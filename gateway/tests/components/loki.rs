@@ -7,6 +7,7 @@ mod docker;
 mod file_changes;
 mod filelog;
 mod files;
+mod firehose;
 mod invalid_items;
 mod k8sattributes;
 #[cfg(feature = "kafka")]
@@ -18,6 +19,7 @@ mod process;
 mod process_reload;
 mod pushed;
 mod removed_targets;
+mod repeated_lines;
 mod restore;
 mod rules;
 mod syslog;

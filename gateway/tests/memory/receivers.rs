@@ -400,7 +400,11 @@ async fn firehose() {
     )
     .await;
     let input = |count: usize| {
-        let events = gzip(&json(r#"{"logEvents":[...]}"#, "{}", count));
+        let events = gzip(&json(
+            r#"{"messageType":"DATA_MESSAGE","logEvents":[...]}"#,
+            "{}",
+            count,
+        ));
         json(
             r#"{"records":[{"data":"..."}]}"#,
             &STANDARD.encode(events),

@@ -1,8 +1,8 @@
 //! Receives logs from Amazon Data Firehose over HTTP, and acknowledges them once they are on disk.
 //!
 //! Records from CloudWatch Logs subscriptions are expanded into one entry per log event. Any other
-//! record becomes one entry. Relabeling rules can read a record's origin from labels such as
-//! `__aws_cw_log_group`.
+//! record becomes one entry, after decompression if it is gzipped. Relabeling rules can read a
+//! record's origin from labels such as `__aws_cw_log_group`.
 //!
 //! ```alloy
 //! loki.source.awsfirehose "aws" {
@@ -52,17 +52,17 @@ use support::{
     json_size::parsed_size,
     push_ingest::PushIngest,
     tenant::TenantBlock,
+    time::{log_time, now},
 };
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    UniqueTimestamps,
     gcplog::or_default,
     labeler::{EntryLabeler, added_labels_size},
 };
-use crate::{fanout, now};
+use crate::fanout;
 
 /// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
 const BODY_BYTES_MAX: u64 = 100 << 20;
@@ -175,6 +175,12 @@ struct FirehoseRecord<'a> {
 #[derive(Deserialize)]
 struct RecordData<'a>(#[serde(borrow)] Cow<'a, str>);
 
+/// A record after decompression.
+enum RecordContent {
+    Subscription(CloudWatchPayload),
+    Text(Bytes),
+}
+
 /// The payload of a CloudWatch Logs subscription.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -188,6 +194,17 @@ struct CloudWatchPayload {
     subscription_filters: Vec<String>,
     #[serde(deserialize_with = "or_default")]
     log_events: Vec<CloudWatchEvent>,
+}
+
+impl CloudWatchPayload {
+    /// All fields are optional, so most other JSON objects parse too.
+    fn is_from_cloudwatch(&self) -> bool {
+        ["DATA_MESSAGE", "CONTROL_MESSAGE"].contains(&self.message_type.as_str())
+            || self
+                .log_events
+                .iter()
+                .any(|event| !event.message.is_empty())
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -299,12 +316,15 @@ impl FirehoseService {
         request: &FirehoseRequest<'_>,
         reservation: &mut RequestReservation,
     ) -> Result<(Vec<Line>, u64), Refusal> {
-        let mut times = UniqueTimestamps::default();
-        if self.keeps_time {
-            times.last = to_nanoseconds(request.timestamp)
-        } else {
-            times.catch_up()
-        }
+        // A retry has the same request time, so Loki can deduplicate its entries.
+        let mut last = to_nanoseconds(request.timestamp);
+        let mut next_time = || {
+            if !self.keeps_time || last <= 0 {
+                return log_time();
+            }
+            last = last.saturating_add(1);
+            last
+        };
 
         let common = common_labels(headers);
         let mut labeler = self.labeler.lock();
@@ -315,23 +335,17 @@ impl FirehoseService {
                 undecoded += 1;
                 continue;
             };
-            let data = Bytes::from(data);
             let held = reservation.bytes();
-            let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
-                None
-            } else {
-                let Some(subscription) = read_subscription(&data, reservation)? else {
-                    undecoded += 1;
-                    continue;
-                };
-                Some(subscription)
+            let Some(content) = read_record(Bytes::from(data), reservation)? else {
+                undecoded += 1;
+                continue;
             };
 
             let set = labeler.begin();
             common
                 .iter()
                 .for_each(|(name, value)| set.push(name, value));
-            if let Some(subscription) = &subscription {
+            if let RecordContent::Subscription(subscription) = &content {
                 set.push("__aws_owner", &subscription.owner);
                 set.push("__aws_cw_log_group", &subscription.log_group);
                 set.push("__aws_cw_log_stream", &subscription.log_stream);
@@ -340,14 +354,17 @@ impl FirehoseService {
                 set.push("__aws_cw_msg_type", &subscription.message_type);
             }
             let Some(labels) = labeler.finish() else {
+                reservation.shrink_to(held);
                 continue;
             };
 
-            let entries = match subscription {
-                Some(subscription) => event_entries(subscription, self.keeps_time, &mut times),
-                None => vec![new_entry(
+            let entries = match content {
+                RecordContent::Subscription(subscription) => {
+                    event_entries(subscription, self.keeps_time, &mut next_time)
+                }
+                RecordContent::Text(data) => vec![new_entry(
                     String::from_utf8_lossy(&data).into(),
-                    times.next(),
+                    next_time(),
                 )],
             };
             let bytes: usize = entries.iter().map(LokiEntry::memory_size).sum();
@@ -360,19 +377,19 @@ impl FirehoseService {
     }
 }
 
-/// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
+/// Converts a subscription's events to entries. `next_time` supplies timestamps where an event's own is
 /// missing or unused.
 fn event_entries(
     subscription: CloudWatchPayload,
     keeps_time: bool,
-    times: &mut UniqueTimestamps,
+    mut next_time: impl FnMut() -> i64,
 ) -> Vec<LokiEntry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
         let time = if has_time {
             to_nanoseconds(event.timestamp)
         } else {
-            times.next()
+            next_time()
         };
         new_entry(event.message, time)
     });
@@ -392,26 +409,35 @@ fn to_nanoseconds(milliseconds: i64) -> i64 {
     milliseconds.saturating_mul(unit.cast_signed())
 }
 
-/// Decodes a compressed record. Returns `None` if it is malformed.
-fn read_subscription(
-    record: &Bytes,
+/// Decodes a record. Returns `None` if its compression is corrupt.
+fn read_record(
+    record: Bytes,
     reservation: &mut RequestReservation,
-) -> Result<Option<CloudWatchPayload>, Refusal> {
-    let inflated = Codec::Gzip.inflate(record, BODY_BYTES_MAX, &mut |bytes| {
+) -> Result<Option<RecordContent>, Refusal> {
+    if !record.starts_with(&[0x1f, 0x8b, 8]) {
+        return Ok(Some(RecordContent::Text(record)));
+    }
+    let inflated = Codec::Gzip.inflate(&record, BODY_BYTES_MAX, &mut |bytes| {
         reservation.try_grow(bytes)
     });
-    match inflated {
-        Ok(json) => {
-            reservation.reserve(parsed_size(&json.bytes))?;
-            let json = lenient::repair_json(&json.bytes);
-            if let Cow::Owned(copy) = &json {
-                reservation.reserve(2 * copy.len() as u64)?;
-            }
-            Ok(serde_json::from_str(&json).ok())
-        }
-        Err(CodecError::Corrupt { .. }) => Ok(None),
-        Err(error) => Err(reservation.decompression_refusal(&error)),
+    let plain = match inflated {
+        Ok(inflated) => inflated.bytes,
+        Err(CodecError::Corrupt { .. }) => return Ok(None),
+        Err(error) => return Err(reservation.decompression_refusal(&error)),
+    };
+
+    reservation.reserve(parsed_size(&plain))?;
+    let json = lenient::repair_json(&plain);
+    if let Cow::Owned(copy) = &json {
+        reservation.reserve(2 * copy.len() as u64)?;
     }
+    let subscription = serde_json::from_str(&json)
+        .ok()
+        .filter(CloudWatchPayload::is_from_cloudwatch);
+    Ok(Some(subscription.map_or_else(
+        || RecordContent::Text(plain.clone()),
+        RecordContent::Subscription,
+    )))
 }
 
 /// Returns the labels shared by all entries of a request.
@@ -465,8 +491,9 @@ mod tests {
         ]}"#;
         let found = |keeps_time| {
             let subscription = serde_json::from_str(text).unwrap();
-            let mut times = UniqueTimestamps { last: 7_000_000 };
-            let entries = event_entries(subscription, keeps_time, &mut times).into_iter();
+            let mut times = 7_000_001..;
+            let next_time = || times.next().unwrap();
+            let entries = event_entries(subscription, keeps_time, next_time).into_iter();
             entries
                 .map(|entry| entry.timestamp_nanoseconds)
                 .collect::<Vec<_>>()
