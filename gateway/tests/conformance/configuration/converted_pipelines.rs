@@ -156,6 +156,37 @@ async fn journald_resumes_at_its_cursor() {
 }
 
 #[tokio::test]
+async fn journald_reads_the_rest_of_the_previous_boot() {
+    let entries = |numbers: &[u8]| -> String {
+        let entry = |number: &u8| {
+            let cursor = format!("s=1;i={number};b=1;m=1;t=1;x=1");
+            format!(
+                r#"{{"__CURSOR":"{cursor}","__REALTIME_TIMESTAMP":"7","MESSAGE":"entry {number}"}}"#
+            ) + "\n"
+        };
+        numbers.iter().map(entry).collect()
+    };
+    let bench = PipelineBench::with_log(&entries(&[1])).await;
+    // As in systemd 250 and later, `--follow` prints only the current boot, which is `a.log`.
+    let mock = r#"#!/bin/sh
+cd "${0%/*}"
+case "$*" in *--follow*) exec tail --pid=$PPID -f a.log;; *) exec cat all.log;; esac
+"#;
+    fs::write(bench.path("journalctl"), mock).unwrap();
+    fs::set_permissions(bench.path("journalctl"), fs::Permissions::from_mode(0o755)).unwrap();
+
+    let gateway = bench.start_collector("journald: {}", &["logs"]).await;
+    bench.expect(&["entry 1"]).await;
+    gateway.end().await.unwrap();
+
+    fs::write(bench.path("all.log"), entries(&[1, 2, 3])).unwrap();
+    fs::write(bench.path("a.log"), entries(&[3, 4])).unwrap();
+    let _gateway = bench.start_collector("journald: {}", &["logs"]).await;
+    let received = bench.expect(&["entry 2", "entry 3", "entry 4"]).await;
+    assert_eq!(received.matches("\"entry ").count(), 4);
+}
+
+#[tokio::test]
 async fn fluent_bit_outputs_encode_records_and_parse_failures_are_counted() {
     let bench = PipelineBench::with_log(
         "{\"time\":\"17\",\"log\":\"[1]\",\"app\":\"shop\",\"id\":2}\nplain\n",

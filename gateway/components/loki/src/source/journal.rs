@@ -5,7 +5,6 @@
 //!
 //! ```alloy
 //! loki.source.journal "default" {
-//!     max_age    = "12h"
 //!     labels     = {job = "journal"}
 //!     forward_to = [loki.write.default.receiver]
 //! }
@@ -63,6 +62,9 @@ use crate::LogsReceiver;
 /// Approximate batch size.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// How far back reading starts without a cursor, unless `max_age` is set.
+const DEFAULT_MAX_AGE: Duration = Duration::from_secs(7 * 3600);
+
 /// The key of the component's only position.
 const KEY: u64 = 1;
 
@@ -94,9 +96,11 @@ pub struct Arguments {
     /// is listed more than once, any of its values matches.
     #[attr(default)]
     matches: String,
-    /// Entries older than this are skipped when reading starts. 0 disables the limit.
-    #[attr(default = "7h")]
-    max_age: Duration,
+    /// Entries older than this are skipped when reading starts, even if they follow the saved cursor.
+    /// 0 disables the limit. By default, reading resumes at the cursor, or starts seven hours ago if
+    /// there is none.
+    #[attr]
+    max_age: Option<Duration>,
     /// Directory with journal files. Defaults to the host's journal.
     #[attr(default)]
     path: String,
@@ -134,6 +138,13 @@ impl Arguments {
                 Err(ArgumentError::new("matches", reason))
             }
         }
+    }
+
+    /// The Unix time of the oldest entry to read.
+    fn oldest_time(&self, has_cursor: bool, now: Duration) -> Duration {
+        let max_age = self.max_age.or((!has_cursor).then_some(DEFAULT_MAX_AGE));
+        let max_age = max_age.filter(|age| !age.is_zero());
+        max_age.map_or(Duration::ZERO, |age| now.saturating_sub(age))
     }
 }
 
@@ -194,24 +205,29 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Starts `journalctl` at the cursor, or at `max_age` if the cursor is missing or older.
+    /// Starts `journalctl` at the cursor, unless that is missing or older than an explicit `max_age`.
     async fn start(&self, start: Option<JournalCursor>) -> Result<Child, String> {
         let arguments = &self.arguments;
         let now = SystemTime::now();
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let oldest = if arguments.max_age.is_zero() {
-            Duration::ZERO
-        } else {
-            now.saturating_sub(arguments.max_age)
-        };
-        let is_young =
-            |cursor: &JournalCursor| Duration::from_micros(cursor.microseconds()) >= oldest;
+        let oldest = arguments.oldest_time(start.is_some(), now);
+        let cursor_time = start.map(|cursor| Duration::from_micros(cursor.microseconds()));
+        let skipped_from = cursor_time.filter(|time| *time < oldest);
+        if let Some(from) = skipped_from {
+            let format = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH + time);
+            tracing::warn!(
+                component = %self.ctx.id(),
+                "skipping any journal entries from {} to {}, which are older than max_age; remove max_age to resume at the saved cursor",
+                format(from),
+                format(oldest)
+            );
+        }
 
         let mut command = Command::new("journalctl");
         // Without `--merge`, `--follow` omits entries from earlier boots.
         command.args(["--follow", "--merge", "--no-tail", "--no-pager", "--quiet"]);
         command.arg("--output=export");
-        match start.filter(is_young) {
+        match start.filter(|_| skipped_from.is_none()) {
             Some(cursor) => command.arg(format!("--cursor={cursor}")),
             None => command.arg(format!("--since=@{}", oldest.as_secs())),
         };
@@ -469,6 +485,26 @@ mod tests {
         for bad in ["_SYSTEMD_UNIT nginx", "--user", "a=b", "=x", "A=b + C=d"] {
             let error = check(bad).unwrap_err();
             assert!(error.contains("FIELD=value"), "{bad}: {error}");
+        }
+    }
+
+    #[test]
+    fn only_an_explicit_max_age_overrides_a_cursor() {
+        let hours = |count: u64| Duration::from_secs(count * 3600);
+        for (argument, without_cursor, with_cursor) in [
+            ("", 93, 0),
+            ("max_age = \"7h\"", 93, 93),
+            ("max_age = \"0s\"", 0, 0),
+        ] {
+            let text = format!("forward_to = []\n{argument}");
+            let arguments = support::testing::decode::<Arguments>(&text).unwrap();
+            let oldest =
+                [false, true].map(|has_cursor| arguments.oldest_time(has_cursor, hours(100)));
+            assert_eq!(
+                oldest,
+                [without_cursor, with_cursor].map(hours),
+                "{argument}"
+            );
         }
     }
 

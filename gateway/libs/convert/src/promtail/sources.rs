@@ -21,7 +21,7 @@ pub(super) const MISSING: &str =
 
 const JOURNAL: &[FieldMapping] = &[
     boolean("json").named("format_as_json"),
-    duration("max_age").default("7h"),
+    duration("max_age").required(),
     text("path"),
     text("matches"),
     map("labels"),

@@ -1,6 +1,7 @@
 //! Reads the systemd journal by running `journalctl`. Each entry's fields become the body of a record.
 //!
-//! The cursor is stored in the same WAL commit as the records, so reading resumes after a crash.
+//! The cursor is stored in the same WAL commit as the records, so reading resumes after a crash or
+//! a reboot.
 //!
 //! ```alloy
 //! otelcol.receiver.journald "default" {
@@ -21,12 +22,19 @@
 mod conventions;
 mod reader;
 
-use std::{collections::BTreeMap, process::Stdio, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    process::{ExitStatus, Stdio},
+    sync::Arc,
+};
 
 use engine::graph::{self, ComponentContext, ComponentError, ErrorContext, Health};
 use otelcol_shared::OutputBlock;
 use stanza::journal_cursor::{self, JournalCursor};
-use support::{ArgumentError, clock, positions::PositionStore};
+use support::{
+    ArgumentError, clock,
+    positions::{PositionStore, TargetPosition},
+};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{ChildStderr, Command},
@@ -39,6 +47,15 @@ const CURSOR_KEY: u64 = 1;
 
 /// The position that holds the time of the first run, in Unix microseconds.
 const FIRST_RUN_KEY: u64 = 2;
+
+/// What one run of `journalctl` reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadMode {
+    /// The existing entries of all boots. Since systemd 250, `--follow` omits earlier boots, which would
+    /// skip the entries of a shutdown.
+    CatchUp,
+    Follow,
+}
 
 /// Arguments of `otelcol.receiver.journald`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -119,9 +136,14 @@ impl Arguments {
         }
     }
 
-    fn build_command(&self, cursor: Option<JournalCursor>, first_run: u64) -> Command {
+    fn build_command(
+        &self,
+        cursor: Option<JournalCursor>,
+        first_run: u64,
+        mode: ReadMode,
+    ) -> Command {
         let mut command = Command::new("journalctl");
-        command.args(["--utc", "--output=json", "--follow", "--no-tail", "--quiet"]);
+        command.args(["--utc", "--output=json", "--no-tail", "--quiet"]);
         // `--after-cursor` skips an unread entry if the cursor's own entry no longer matches.
         if let Some(cursor) = cursor {
             command.arg(format!("--cursor={cursor}"));
@@ -152,6 +174,9 @@ impl Arguments {
         for (flag, is_set) in [
             ("--all", self.all),
             ("--dmesg", self.dmesg),
+            // `--dmesg` omits earlier boots too.
+            ("--boot=all", self.dmesg && mode == ReadMode::CatchUp),
+            ("--follow", mode == ReadMode::Follow),
             ("--merge", self.merge),
         ] {
             command.args(is_set.then_some(flag));
@@ -196,32 +221,28 @@ impl graph::Component for Component {
         // The clock may have been ahead at the first run.
         let now = clock::nanoseconds() / 1000;
         let first_run = saved_time.get().map_or(now, |[time, ..]| now.min(time));
+        let is_resuming = position.get().is_some()
+            || saved_time.get().is_some() && self.arguments.start_at == StartAt::End;
         saved_time.set([first_run; 8]);
 
-        let mut process = self
-            .arguments
-            .build_command(position.get().map(JournalCursor), first_run)
-            .spawn()
-            .context("cannot start journalctl, which is part of systemd")?;
-        let (stdout, stderr) = process
-            .stdout
-            .take()
-            .zip(process.stderr.take())
-            .ok_or("failed to capture the output of journalctl")?;
-
         let reading = async {
-            tokio::try_join!(
-                self.forward_entries(stdout, &position),
-                self.log_errors(stderr)
-            )
+            if is_resuming {
+                let (status, last_error) = self
+                    .run_journalctl(&position, first_run, ReadMode::CatchUp)
+                    .await?;
+                let has_no_match = self.arguments.grep.is_some() && status.code() == Some(1);
+                if !status.success() && !has_no_match {
+                    return Ok((status, last_error));
+                }
+            }
+            self.run_journalctl(&position, first_run, ReadMode::Follow)
+                .await
         };
-        let result = tokio::select! {
+        let (status, last_error) = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            result = reading => result,
+            result = reading => result?,
             never = self.publish_state() => match never {},
         };
-        let ((), last_error) = result?;
-        let status = process.wait().await?;
         let mut error = format!("journalctl exited with {status}: {last_error}");
         if self.arguments.files.is_empty() {
             let directory = self.arguments.directory.as_deref().unwrap_or_default();
@@ -232,6 +253,31 @@ impl graph::Component for Component {
 }
 
 impl Component {
+    /// Forwards the entries after `position` until `journalctl` exits. Returns its status and last error.
+    async fn run_journalctl(
+        &self,
+        position: &TargetPosition<8>,
+        first_run: u64,
+        mode: ReadMode,
+    ) -> Result<(ExitStatus, String), ComponentError> {
+        let mut process = self
+            .arguments
+            .build_command(position.get().map(JournalCursor), first_run, mode)
+            .spawn()
+            .context("cannot start journalctl, which is part of systemd")?;
+        let (stdout, stderr) = process
+            .stdout
+            .take()
+            .zip(process.stderr.take())
+            .ok_or("failed to capture the output of journalctl")?;
+
+        let ((), last_error) = tokio::try_join!(
+            self.forward_entries(stdout, position),
+            self.log_errors(stderr)
+        )?;
+        Ok((process.wait().await?, last_error))
+    }
+
     async fn publish_state(&self) -> std::convert::Infallible {
         let arguments = &self.arguments;
         // `journalctl` exits if a named file is missing.
