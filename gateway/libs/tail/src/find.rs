@@ -250,7 +250,7 @@ impl<D: FileSystem> Tailer<D> {
 
         let default_encoding = self.options.encoding;
         let read = match self.newer().next() {
-            Some(_) => self.read_in_any_file(&mut text, &stat, true),
+            Some(_) => self.read_in_any_file(&mut text, &stat, true, 0),
             None => self.read_before(&mut text, &stat),
         };
         let start = read.or_else(|| {
@@ -292,26 +292,28 @@ impl<D: FileSystem> Tailer<D> {
     /// Returns how far a rotated file's contents were read, either in the file itself or in the one
     /// it is a copy or compressed version of. Other files are read in full even if their contents
     /// match. Short contents can match by chance, so they must match entirely and, unless
-    /// `may_be_copied`, have the same modification time.
+    /// `may_be_copied`, have the same modification time. Positions from before `since` are ignored.
     fn read_in_any_file(
         &self,
         text: &mut DecompressingReader<D>,
         stat: &FileStat,
         may_be_copied: bool,
+        since: u64,
     ) -> Option<(u64, FileFingerprint)> {
-        let itself = self.read_before(text, stat);
         let head = text.read(0, HEAD_BYTES).unwrap_or_default();
         let mut positions = self.known.read_positions(head.len() as u64);
         positions.retain(|position| may_be_copied || position.time == stat.modified);
         if head.len() == HEAD_BYTES {
             positions = self.known.read_positions(head_sum(&head));
         }
-        let elsewhere = positions.into_iter().filter_map(|position| {
-            Some((position.offset, match_fingerprint(text, stat, &position)?))
-        });
+        let itself = self.known.position(stat.id);
         itself
             .into_iter()
-            .chain(elsewhere)
+            .chain(positions)
+            .filter(|position| position.time >= since)
+            .filter_map(|position| {
+                Some((position.offset, match_fingerprint(text, stat, &position)?))
+            })
             .max_by_key(|(offset, _)| *offset)
     }
 
@@ -597,6 +599,8 @@ impl<D: FileSystem> Tailer<D> {
         let end = part.end();
         let position = part.position();
         let is_removed = part.stat.links == 0;
+        let original = part.original;
+        let may_be_rewritten = part.path_cut_to.is_none_or(|size| end.offset <= size);
 
         let older = self.older();
         let after = self.order_of(&mut part, &older);
@@ -637,7 +641,11 @@ impl<D: FileSystem> Tailer<D> {
             None => self.open_file(&self.path, self.options.format),
         };
         let (mut text, stat) = match opened {
-            Ok((_, stat)) if stat.size == 0 => return EofAction::Nothing,
+            // A writer may still use a renamed file, but not a copy. Moving on from that at once saves
+            // the truncation in the position.
+            Ok((_, stat)) if stat.size == 0 && original != Some(stat.id) => {
+                return EofAction::Nothing;
+            }
             Ok(opened) => opened,
             Err(error) if error.kind() == ErrorKind::NotFound => return EofAction::Nothing,
             Err(error) => {
@@ -648,6 +656,7 @@ impl<D: FileSystem> Tailer<D> {
 
         // A short log was rewritten entirely.
         if is_removed
+            && may_be_rewritten
             && end.offset > 0
             && match_fingerprint(&mut text, &stat, &end).is_some()
             && let Ok(Some(fingerprint)) = text.around(position.offset)
@@ -764,9 +773,12 @@ impl<D: FileSystem> Tailer<D> {
             // It may have been compressed since the listing.
             self.open_older(&gzip_name(&older.name), Some(ArchiveFormat::Gzip))
         })?;
-        let known = self.read_in_any_file(&mut text, &stat, false);
         let same = read.and_then(|(end, position)| resume_after(&mut text, &stat, &end, &position));
         let is_continuation = same.is_some();
+        // If all lines are equal, the positions in the log's earlier files match too.
+        let continued = read.filter(|(end, _)| is_continuation && !end.is_weak());
+        let since = continued.map_or(0, |(end, _)| end.time);
+        let known = self.read_in_any_file(&mut text, &stat, false, since);
         let starts = known.into_iter().chain(same);
         let start = starts.max_by_key(|(offset, _)| *offset);
         let part = LogFile::new(text, stat, self.options.encoding, start, now);

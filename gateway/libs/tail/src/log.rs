@@ -364,6 +364,10 @@ impl<D: FileSystem> Tailer<D> {
             // The next read reports any other error.
             Err(error) => return !self.reopen(&error) || self.poll_path(now),
         }
+        // An editor that replaces a file does not leave the new one empty for this long.
+        if part.is_quiet(now) && found.is_some_and(|stat| stat.size == 0) {
+            part.path_cut_to = Some(0);
+        }
         // Close a deleted file promptly, because it occupies disk space until then.
         let has_more = !part.is_done() || !part.is_quiet(now) || part.stat.links == 0;
         if has_more || self.searched_version != Some(file_version(found)) {
@@ -553,6 +557,7 @@ impl<D: FileSystem> Tailer<D> {
         copy.is_finished = true;
         // The file still exists, but its old contents are gone.
         if let Some(part) = self.part.take() {
+            copy.set_original(&part);
             self.known.leave(part.position(), &self.path, false);
         }
         self.enter(copy, false);
@@ -655,8 +660,11 @@ impl<D: FileSystem> Tailer<D> {
             .filter(|_| !is_continuation)
             .map(LogFile::rest);
         match next {
-            Some((next, is_current)) => {
+            Some((mut next, is_current)) => {
                 let last = self.leave_part();
+                if let Some(last) = last.as_ref().filter(|_| is_continuation) {
+                    next.path_cut_to = last.path_cut_to;
+                }
                 if let Some(last) = last.as_ref().filter(|_| is_removed && !is_continuation) {
                     self.leave_archive_of(last.position(), now);
                 }

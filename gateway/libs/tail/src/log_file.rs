@@ -49,10 +49,15 @@ pub(crate) struct LogFile<D: FileSystem> {
     changed: u64,
     /// The modification time at which the contents were last verified.
     modified: u64,
-    /// The size before the last change.
+    /// The size before the last change, or before the file shrank.
     before: u64,
-    /// Whether the file was seen to shrink.
-    is_cut: bool,
+    /// The smallest size to which the file was seen to shrink. Later bytes are new, even if they equal
+    /// those that were read.
+    cut_to: Option<u64>,
+    /// The same for the file at the log's path, if these contents have been copied or moved from there.
+    pub(crate) path_cut_to: Option<u64>,
+    /// The ID of the truncated file of which this is a copy.
+    pub(crate) original: Option<u64>,
     /// The size and modification time when the end was reached.
     done: Option<(u64, u64)>,
     /// The end of a hole that is followed by more data.
@@ -124,7 +129,9 @@ impl<D: FileSystem> LogFile<D> {
             changed: now,
             modified: stat.modified,
             before: 0,
-            is_cut: false,
+            cut_to: None,
+            path_cut_to: None,
+            original: None,
             done: None,
             hole_end: 0,
             roomy: None,
@@ -147,12 +154,18 @@ impl<D: FileSystem> LogFile<D> {
             self.done = None;
         }
         if stat.size != self.stat.size {
-            self.before = if self.has_room {
+            let before = if self.has_room {
                 self.lines.end().0
             } else {
                 self.stat.size
             };
-            self.is_cut |= stat.size < self.before;
+            if self.cut_to.is_none() {
+                self.before = before;
+            }
+            if stat.size < before && !self.text.is_compressed() {
+                self.cut_to = Some(self.cut_to.map_or(stat.size, |size| size.min(stat.size)));
+                self.done = None;
+            }
         }
         self.stat = stat;
     }
@@ -167,7 +180,16 @@ impl<D: FileSystem> LogFile<D> {
         if self.is_current && !is_current {
             self.moved = now;
         }
+        if is_current {
+            self.path_cut_to = None;
+        }
         self.is_current = is_current;
+    }
+
+    /// Makes this the copy of a file that has been truncated.
+    pub(crate) fn set_original(&mut self, original: &Self) {
+        self.original = Some(original.stat.id);
+        self.path_cut_to = original.cut_to;
     }
 
     /// Whether the file had unread data when it was truncated.
@@ -264,14 +286,20 @@ impl<D: FileSystem> LogFile<D> {
     ) -> Option<(u64, FileFingerprint)> {
         let end = self.end();
         let position = self.position();
-        let is_cut = self.is_cut;
+        let is_cut = self.cut_to.is_some();
+        let cut_to = if other.is_some() {
+            self.path_cut_to
+        } else {
+            self.cut_to
+        };
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
         let positions = self
             .marks
             .iter()
             .rev()
             .filter(|mark| mark.offset < position.offset);
-        let mut positions = [&position].into_iter().chain(positions);
+        let positions = [&position].into_iter().chain(positions);
+        let mut positions = positions.filter(|mark| cut_to.is_none_or(|size| mark.offset <= size));
         positions.find_map(|mark| {
             let may_be = !mark.is_weak()
                 || mark.offset == stat.size
@@ -304,7 +332,7 @@ impl<D: FileSystem> LogFile<D> {
         self.done = None;
         self.modified = self.stat.modified;
         self.before = 0;
-        self.is_cut = false;
+        self.cut_to = None;
         self.hole_end = 0;
         self.roomy = None;
         self.has_room = false;
@@ -359,7 +387,7 @@ impl<D: FileSystem> LogFile<D> {
         if self.is_done() || is_compressed && !self.is_quiet(now) {
             return Ok(ReadProgress::End);
         }
-        if self.is_weak() && self.is_cut {
+        if self.cut_to.is_some() {
             return Ok(ReadProgress::CutOff);
         }
         loop {

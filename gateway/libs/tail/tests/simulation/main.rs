@@ -6,6 +6,7 @@
 
 mod agent;
 mod disk;
+mod equal_lines;
 mod kubelet;
 
 use std::{io::Write, sync::Arc};
