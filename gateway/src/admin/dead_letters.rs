@@ -153,8 +153,8 @@ pub(super) async fn requeue(
 
     let warning = (!removed.is_empty()).then(|| {
         format!(
-            "replayed data is queued for {}, which is not in the configuration; use `corten queue \
-             move` to send it to another destination",
+            "replayed data is queued for {}, which is not in the configuration; restore it, or \
+             use `corten queue move` to send an exporter's data to another destination",
             removed.join(", ")
         )
     });
