@@ -82,15 +82,15 @@ pub struct Event {
     pub reason: Option<FormatError>,
 }
 
-/// Translates a complete event. `now` is the current time in Unix nanoseconds, and `inflate`
-/// decompresses bytes with the named codec.
+/// Translates a complete event. `now` returns the observed time of each record in Unix nanoseconds,
+/// and `inflate` decompresses bytes with the named codec.
 ///
 /// # Errors
 /// Fails if the event is malformed or exceeds `budget`; an invalid record is only skipped and
 /// counted. The element limit applies to each record, because one event can hold a minute of logs.
 pub fn event(
     event: &[u8],
-    now: u64,
+    now: fn() -> u64,
     budget: &Budget,
     inflate: impl FnOnce(&str, &[u8]) -> Result<Vec<u8>, String>,
 ) -> Result<Event, FormatError> {
@@ -112,7 +112,7 @@ pub enum RecordBody {
 /// As [`event`].
 pub fn event_with_body(
     event: &[u8],
-    now: u64,
+    now: fn() -> u64,
     body: RecordBody,
     budget: &Budget,
     inflate: impl FnOnce(&str, &[u8]) -> Result<Vec<u8>, String>,
@@ -224,7 +224,7 @@ fn encode_ack(chunk: &str) -> Vec<u8> {
 struct RecordWriter<'b> {
     tag: String,
     body: RecordBody,
-    now: u64,
+    now: fn() -> u64,
     /// Applies to each record separately.
     budget: &'b Budget,
     items: RequestBuilder,
@@ -286,7 +286,7 @@ impl RecordWriter<'_> {
 
         let record = LogRecord {
             time_unix_nano: time,
-            observed_time_unix_nano: self.now,
+            observed_time_unix_nano: (self.now)(),
             body,
             attributes,
             ..LogRecord::default()
@@ -437,10 +437,15 @@ mod tests {
     }
 
     fn read_event(bytes: &[u8]) -> Result<(Vec<String>, Option<Vec<u8>>), FormatError> {
-        let event = event(bytes, 9, &Budget::default(), |name, bytes| match name {
-            "none" => Ok(bytes.to_vec()),
-            _ => Err(format!("unknown {name}")),
-        })?;
+        let event = event(
+            bytes,
+            || 9,
+            &Budget::default(),
+            |name, bytes| match name {
+                "none" => Ok(bytes.to_vec()),
+                _ => Err(format!("unknown {name}")),
+            },
+        )?;
         let request = ExportLogsServiceRequest::decode(&*event.body).unwrap();
         let scopes = request
             .resource_logs
@@ -517,7 +522,7 @@ mod tests {
             elements,
             ..Budget::default()
         };
-        let read = |elements| event(&list, 9, &budget(elements), |_, _| Ok(Vec::new()));
+        let read = |elements| event(&list, || 9, &budget(elements), |_, _| Ok(Vec::new()));
         assert_eq!(read(20).unwrap().records, 256);
         assert!(read(5).is_err());
     }
@@ -593,7 +598,7 @@ mod tests {
             valid,
         ]
         .concat();
-        let event = event(&bytes, 9, &Budget::default(), |_, _| Ok(Vec::new())).unwrap();
+        let event = event(&bytes, || 9, &Budget::default(), |_, _| Ok(Vec::new())).unwrap();
         assert_eq!((event.records, event.dropped), (2, 3));
         assert!(
             event
@@ -613,7 +618,7 @@ mod tests {
         let read = |heap| {
             event(
                 &bytes,
-                9,
+                || 9,
                 &Budget {
                     heap,
                     ..Budget::default()

@@ -26,14 +26,16 @@ const METRIC: &str = "metric_name:";
 const LEVELS: u32 = 50;
 
 /// Translation options.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// Attribute names for host, source, sourcetype and index.
     pub names: [String; 4],
     /// Attributes added to every resource.
     pub added: Vec<(String, String)>,
-    /// The current time in Unix nanoseconds.
+    /// The time of metrics that have none, in Unix nanoseconds.
     pub now: u64,
+    /// Returns the observed time of the next log record, in Unix nanoseconds.
+    pub observed_time: fn() -> u64,
 }
 
 /// The translated events of one signal.
@@ -333,7 +335,7 @@ impl HecEvent {
     ) -> LogRecord {
         LogRecord {
             time_unix_nano: self.time.unwrap_or_default(),
-            observed_time_unix_nano: options.now,
+            observed_time_unix_nano: (options.observed_time)(),
             body: Some(AnyValue { value: body }),
             attributes,
             ..LogRecord::default()
@@ -578,6 +580,7 @@ mod tests {
             names: names.map(str::to_owned),
             added: Vec::new(),
             now: 9,
+            observed_time: || 9,
         }
     }
 

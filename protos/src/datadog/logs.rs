@@ -42,8 +42,8 @@ const SERVICE_FIELDS: [(&str, &str); 3] = [
 pub struct LogOptions {
     /// Whether to merge the fields of a JSON message into the record.
     pub decode_json_message: bool,
-    /// The current time in Unix nanoseconds.
-    pub now: u64,
+    /// Returns the observed time of the next log record, in Unix nanoseconds.
+    pub observed_time: fn() -> u64,
     /// Parses an RFC 3339 timestamp into Unix nanoseconds.
     pub date: fn(&str) -> Option<u64>,
 }
@@ -103,7 +103,7 @@ pub(super) fn add_record(
     let high = u64::from_str_radix(&high, 16).unwrap_or_default();
     let record = LogRecord {
         time_unix_nano: fields.time(options.date).unwrap_or_default(),
-        observed_time_unix_nano: options.now,
+        observed_time_unix_nano: (options.observed_time)(),
         severity_number: parse_severity(&status).into(),
         severity_text: status,
         body: Some(AnyValue {

@@ -643,7 +643,7 @@ fn sketch_counts_are_distributed_over_buckets() {
 fn json_message_fields_are_merged() {
     let options = LogOptions {
         decode_json_message: true,
-        now: 5,
+        observed_time: || 5,
         date: |text| (text == "then").then_some(9),
     };
     let message = json!({"message": "inner", "level": "warn", "@timestamp": "then", "dd.trace_id": "10", "n": 1});

@@ -16,7 +16,7 @@ pub use support::receivers::loki::{LogsReceiver, ReceiverExports, fanout};
 use std::fmt::Write;
 
 use engine::batch::LokiPayload;
-use support::{labels, receivers::loki as receiver, time::now};
+use support::{labels, receivers::loki as receiver};
 
 /// Maximum number of entries per batch shown in live debugging.
 const DESCRIBED_LINES_MAX: usize = 1000;

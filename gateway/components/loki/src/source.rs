@@ -27,24 +27,3 @@ mod resume;
 pub mod syslog;
 
 use support::{positions, source_output};
-
-use crate::now;
-
-/// Generates strictly increasing timestamps, so that Loki does not deduplicate identical lines.
-#[derive(Clone, Copy, Debug, Default)]
-struct UniqueTimestamps {
-    last: i64,
-}
-
-impl UniqueTimestamps {
-    /// Advances to the current time, without going backwards.
-    fn catch_up(&mut self) {
-        self.last = self.last.max(now());
-    }
-
-    /// Returns the next Unix time in nanoseconds.
-    fn next(&mut self) -> i64 {
-        self.last += 1;
-        self.last
-    }
-}

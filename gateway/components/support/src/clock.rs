@@ -1,8 +1,10 @@
 //! The wall clock for telemetry timestamps, and limits on age that setting it does not affect.
 
 mod steps;
+mod unique_timestamps;
 
 use std::{
+    ops::Range,
     sync::OnceLock,
     time::{Duration, SystemTime},
 };
@@ -13,11 +15,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use wal::ClockReading;
 
-use self::steps::ClockSteps;
+use self::{steps::ClockSteps, unique_timestamps::UniqueTimestamps};
 
 /// A simulated time and when it was set. It advances with tokio's clock, and is never set in a
 /// running gateway.
 static SET: OnceLock<Mutex<(SystemTime, Instant)>> = OnceLock::new();
+
+/// Shared by all components, because their records can end up in the same stream.
+static LOG_TIMES: UniqueTimestamps = UniqueTimestamps::new();
 
 /// Sets a simulated time for all components in the process.
 pub fn set(time: SystemTime) {
@@ -26,6 +31,7 @@ pub fn set(time: SystemTime) {
     let new = (time, Instant::now());
     let set = SET.get_or_init(|| Mutex::new(new));
     *set.lock() = new;
+    LOG_TIMES.reset();
 }
 
 /// The current time.
@@ -45,6 +51,17 @@ pub fn timestamp() -> Timestamp {
 /// The current Unix time in nanoseconds.
 pub fn nanoseconds() -> u64 {
     tail::nanoseconds(now())
+}
+
+/// The current Unix time in nanoseconds, for the time or observed time of one log record. It is later
+/// than that of every previous record.
+pub fn log_time() -> u64 {
+    log_times(1).start
+}
+
+/// Like [`log_time`] for `count` records, with one clock reading.
+pub fn log_times(count: usize) -> Range<u64> {
+    LOG_TIMES.assign(nanoseconds(), count as u64)
 }
 
 /// The current Unix time in milliseconds.

@@ -8,3 +8,8 @@ use crate::clock;
 pub fn now() -> i64 {
     clock::nanoseconds().cast_signed()
 }
+
+/// [`clock::log_time`] as a signed number.
+pub fn log_time() -> i64 {
+    clock::log_time().cast_signed()
+}

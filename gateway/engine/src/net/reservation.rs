@@ -235,7 +235,7 @@ mod tests {
         .concat();
         RequestReservation::new(memory.clone()).translate(event.len(), |budget| {
             assert!(memory.used() >= budget.heap, "memory is reserved first");
-            let event = fluent::event(&event, 0, budget, |_, _| Err(String::new()))?;
+            let event = fluent::event(&event, || 0, budget, |_, _| Err(String::new()))?;
             Ok(event.records)
         })
     }

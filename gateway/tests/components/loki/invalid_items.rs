@@ -8,11 +8,11 @@ use tokio::{
 
 use super::filelog::way;
 
-const LISTEN: &str = "listen_address = \"127.0.0.1\"\nlisten_port = PORT";
-const ENDPOINT: &str = "endpoint = \"127.0.0.1:PORT\"";
-const OUTPUT: &str = "output {\nlogs = [otelcol.processor.attributes.hints.input]\n}";
+pub(super) const LISTEN: &str = "listen_address = \"127.0.0.1\"\nlisten_port = PORT";
+pub(super) const ENDPOINT: &str = "endpoint = \"127.0.0.1:PORT\"";
+pub(super) const OUTPUT: &str = "output {\nlogs = [otelcol.processor.attributes.hints.input]\n}";
 
-fn loki_source(name: &str) -> String {
+pub(super) fn loki_source(name: &str) -> String {
     format!(
         "loki.source.{name} \"in\" {{\nhttp {{\n{LISTEN}\n}}\nforward_to = [loki.write.out.receiver]\n}}"
     )

@@ -41,7 +41,8 @@ pub fn check_fluent(input: &[u8]) -> u64 {
     let mut items = 0;
     for body in [fluent::RecordBody::Message, fluent::RecordBody::Record] {
         let decompress = |_: &str, entries: &[u8]| Ok(entries.to_vec());
-        if let Ok(event) = fluent::event_with_body(input, NOW, body, &Budget::default(), decompress)
+        if let Ok(event) =
+            fluent::event_with_body(input, || NOW, body, &Budget::default(), decompress)
         {
             assert_eq!(count_valid_items(Signal::Logs, &event.body), event.records);
             assert!(event.dropped == 0 || event.reason.is_some());
@@ -75,6 +76,7 @@ pub fn check_splunk(input: &[u8]) -> u64 {
         names: ["a", "b", "c", "d"].map(str::to_owned),
         added: Vec::new(),
         now: NOW,
+        observed_time: || NOW,
     };
     for by_line in [false, true] {
         count_decoded_items(
@@ -100,7 +102,7 @@ pub fn check_datadog(input: &[u8]) -> u64 {
     let budget = Budget::default();
     let options = datadog::LogOptions {
         decode_json_message: true,
-        now: NOW,
+        observed_time: || NOW,
         date: |text| text.parse().ok(),
     };
     let mut items = count_decoded_items(Signal::Logs, datadog::logs(input, options, &budget));

@@ -9,11 +9,10 @@ use engine::graph::ComponentError;
 use gocompat::{go_json, go_text::cut};
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
-use support::ArgumentError;
+use support::{ArgumentError, time::log_time};
 use syntax::ByteSize;
 
 use super::{
-    super::now,
     line::{ExtractedValue, PipelineLine},
     stage::{LineStage, PipelinePass, PipelineStage, StageBuilder, compile_regex},
 };
@@ -87,7 +86,7 @@ impl LineStage for PackStage {
         line.entry.line = text;
         line.retain_labels(|name| !names.contains(name));
         if self.ingest_timestamp {
-            line.entry.timestamp_nanoseconds = now();
+            line.entry.timestamp_nanoseconds = log_time();
         }
         true
     }

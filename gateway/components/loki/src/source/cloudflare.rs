@@ -55,7 +55,7 @@ use super::{
     positions_file,
     source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
-use crate::{now, text};
+use crate::text;
 
 /// Default API URL.
 const API: &str = "https://api.cloudflare.com/client/v4";
@@ -483,7 +483,8 @@ fn parse_lines(body: &[u8]) -> Vec<LokiEntry> {
     let lines = lines.filter(|line| !line.is_empty()).map(|line| {
         let time = serde_json::from_slice::<LogTimestamp>(line);
         LokiEntry {
-            timestamp_nanoseconds: time.map_or_else(|_| now(), |time| time.start),
+            timestamp_nanoseconds: time
+                .map_or_else(|_| support::time::log_time(), |time| time.start),
             line: text(line),
             metadata: Vec::new(),
         }

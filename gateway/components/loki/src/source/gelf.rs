@@ -29,12 +29,11 @@ use engine::{
 use prometheus_client::metrics::counter::Counter;
 use protos::lenient;
 use serde_json::{Value as Json, value::RawValue};
-use support::{ArgumentError, component_metrics::counter};
+use support::{ArgumentError, component_metrics::counter, time::log_time};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    UniqueTimestamps,
     labeler::EntryLabeler,
     source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
 };
@@ -167,7 +166,6 @@ impl graph::Component for Component {
 struct GelfDecoder {
     labeler: EntryLabeler,
     keeps_time: bool,
-    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, LokiEntry)>,
     /// The length of `lines`, in bytes.
     bytes: usize,
@@ -197,7 +195,6 @@ impl GelfDecoder {
         Self {
             labeler: EntryLabeler::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
-            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             bytes: 0,
             drops: Drops::new(),
@@ -254,13 +251,12 @@ impl GelfDecoder {
         };
 
         self.entries.inc();
-        self.times.catch_up();
         let time = json["timestamp"]
             .as_f64()
             .filter(|time| self.keeps_time && *time > 0.0);
         let time = time.and_then(|time| i64::try_from(lenient::float_timestamp(time)?).ok());
         let entry = LokiEntry {
-            timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
+            timestamp_nanoseconds: time.unwrap_or_else(log_time),
             line: line.to_owned(),
             metadata: Vec::new(),
         };

@@ -45,12 +45,12 @@ use support::{
     component_metrics::counter,
     push_ingest::PushIngest,
     tenant::TenantBlock,
+    time::log_time,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    UniqueTimestamps,
     labeler::{EntryLabeler, added_labels_size},
 };
 use crate::{fanout, text};
@@ -211,10 +211,8 @@ impl DrainService {
     ) -> Result<(LokiPayload, u64), Refusal> {
         let parameters = query_labels(query);
         let mut labeler = self.labeler.lock();
-        let mut times = UniqueTimestamps::default();
         let mut rest = &body[..];
         let mut lines = Vec::new();
-        times.catch_up();
         let mut malformed = 0;
         let mut first_error = None;
 
@@ -242,7 +240,7 @@ impl DrainService {
 
             let time = message.time.filter(|_| self.keeps_time);
             let entry = LokiEntry {
-                timestamp_nanoseconds: time.unwrap_or_else(|| times.next()),
+                timestamp_nanoseconds: time.unwrap_or_else(log_time),
                 line: text(message.text),
                 metadata: Vec::new(),
             };

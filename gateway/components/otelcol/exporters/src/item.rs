@@ -38,7 +38,8 @@ pub(crate) struct ItemContext<'a> {
     pub(crate) scope: InstrumentationScope,
     pub(crate) scope_attributes: JsonMap,
     pub(crate) scope_schema_url: &'a str,
-    /// When the request was accepted, in Unix nanoseconds.
+    /// When the request was accepted, in Unix nanoseconds, plus one for each earlier log record that got
+    /// this time. Unlike a clock reading, it is the same in a retry.
     accepted_at: u64,
 }
 
@@ -94,9 +95,15 @@ pub(crate) fn for_each_item(
             context.scope_attributes = to_map(&context.scope.attributes);
             context.scope_schema_url = scope.schema_url();
             for entry in scope.entries() {
+                let mut lacks_time = false;
                 visit_entry(signal, entry, memory, &mut |item, memory| {
+                    if let OtlpItem::Log(record) = item {
+                        lacks_time =
+                            record.time_unix_nano == 0 && record.observed_time_unix_nano == 0;
+                    }
                     visit(&context, item, memory)
                 })?;
+                context.accepted_at += u64::from(lacks_time);
             }
             memory.release(scope_charge);
         }

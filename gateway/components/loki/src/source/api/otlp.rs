@@ -85,8 +85,8 @@ fn weigh_pairs<'a>(prefix_bytes: u64, attributes: impl Iterator<Item = Attribute
     weights.sum()
 }
 
-/// Converts a validated request to streams.
-pub(super) fn read_request(body: &[u8], now: i64) -> DecodedPush {
+/// Converts a validated request to streams. `now` is called for each record without a time.
+pub(super) fn read_request(body: &[u8], now: fn() -> i64) -> DecodedPush {
     let streams = resources(body).map(|resource| {
         let (labels, of_resource) = split_attributes(resource);
         let mut entries = Vec::new();
@@ -101,7 +101,7 @@ pub(super) fn read_request(body: &[u8], now: i64) -> DecodedPush {
                 let time = times.into_iter().find(|time| *time != 0);
                 LokiEntry {
                     timestamp_nanoseconds: time
-                        .map_or(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
+                        .map_or_else(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
                     line: record.body().to_string(),
                     metadata,
                 }
@@ -282,7 +282,7 @@ mod tests {
         let body = read_json(REQUEST.as_bytes(), &Budget::default())
             .unwrap()
             .body;
-        let push = read_request(&body, 99);
+        let push = read_request(&body, || 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
         assert_eq!(
             labels,

@@ -30,16 +30,17 @@ use prometheus_client::metrics::counter::Counter;
 use protos::{Signal, prometheus::LabelSet, status::Status};
 use support::{
     blocks::http_server::HttpRequestHandler,
+    clock,
     identity::ClientIdentifier,
     loki_push::{self, DecodedPush},
     sharding::ShardRouter,
     tenant_admission,
+    time::log_time,
 };
 
-use super::{super::UniqueTimestamps, otlp, sharding};
+use super::{otlp, sharding};
 use crate::{
     labels::{INTERNAL, TENANT},
-    now,
     relabel::relabel,
 };
 
@@ -250,11 +251,9 @@ impl PushService {
         };
         reservation.reserve(weight)?;
 
-        let mut times = UniqueTimestamps::default();
-        times.catch_up();
         let mut push = match (format, is_json) {
-            (PushFormat::Raw, _) => return Ok((self.raw(&plain, times), reservation)),
-            (PushFormat::Otlp, _) => otlp::read_request(&plain, now()),
+            (PushFormat::Raw, _) => return Ok((self.raw(&plain), reservation)),
+            (PushFormat::Otlp, _) => otlp::read_request(&plain, log_time),
             (PushFormat::Push, true) => {
                 loki_push::read_json(&plain).map_err(|error| malformed(error.into()))?
             }
@@ -266,7 +265,7 @@ impl PushService {
         let added =
             added.map(|(name, value)| (name.len() + value.len()) as u64 + loki_push::PAIR_BYTES);
         reservation.reserve(added.sum::<u64>() * push.streams.len() as u64)?;
-        push = self.finish(push, tenant, times);
+        push = self.finish(push, tenant);
         if let Some((records, reason)) = invalid {
             push.refused += records;
             push.fault = Some(reason);
@@ -275,12 +274,7 @@ impl PushService {
     }
 
     /// Adds the configured labels, applies relabeling, and sets timestamps.
-    fn finish(
-        &self,
-        mut push: DecodedPush,
-        tenant: &Tenant,
-        mut times: UniqueTimestamps,
-    ) -> DecodedPush {
+    fn finish(&self, mut push: DecodedPush, tenant: &Tenant) -> DecodedPush {
         let mut set = LabelSet::new();
         let mut scratch = RelabelScratch::default();
         let streams = std::mem::take(&mut push.streams);
@@ -311,7 +305,7 @@ impl PushService {
             }
             let mut stream = LokiStream { labels, entries };
             if !self.keeps_time {
-                assign_timestamps(&mut stream.entries, &mut times);
+                assign_timestamps(&mut stream.entries);
             }
             push.streams.push(stream);
         }
@@ -319,7 +313,7 @@ impl PushService {
     }
 
     /// Converts plain text to entries with the time of arrival.
-    fn raw(&self, text: &[u8], mut times: UniqueTimestamps) -> DecodedPush {
+    fn raw(&self, text: &[u8]) -> DecodedPush {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
         let lines = lines.filter(|line| !line.is_empty());
@@ -329,7 +323,7 @@ impl PushService {
                 ..LokiEntry::default()
             })
             .collect();
-        assign_timestamps(&mut entries, &mut times);
+        assign_timestamps(&mut entries);
         let stream = LokiStream {
             labels: self.labels.clone(),
             entries,
@@ -342,9 +336,9 @@ impl PushService {
 }
 
 /// Gives each entry a distinct timestamp.
-fn assign_timestamps(entries: &mut [LokiEntry], times: &mut UniqueTimestamps) {
-    for entry in entries {
-        entry.timestamp_nanoseconds = times.next();
+fn assign_timestamps(entries: &mut [LokiEntry]) {
+    for (time, entry) in clock::log_times(entries.len()).zip(entries) {
+        entry.timestamp_nanoseconds = time.cast_signed();
     }
 }
 

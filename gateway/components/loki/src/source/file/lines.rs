@@ -4,16 +4,14 @@ use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
 use support::{
     batch_memory::BatchMemory,
     charset::Charset,
+    clock,
     files::{Flush, LineBatch, LineBuffer, numbers},
     source_output::Drops,
 };
 use tail::{ReadPosition, TailedLine};
 
 use super::{
-    super::{
-        UniqueTimestamps,
-        pending::{BATCH_BYTES, BATCH_LINES},
-    },
+    super::pending::{BATCH_BYTES, BATCH_LINES},
     metrics::FileMetrics,
 };
 
@@ -26,7 +24,6 @@ pub(super) struct FileLines {
     end: Option<ReadPosition>,
     memory: BatchMemory,
     charset: Charset,
-    times: UniqueTimestamps,
     metrics: FileMetrics,
 }
 
@@ -44,7 +41,6 @@ impl FileLines {
             end: None,
             memory,
             charset,
-            times: UniqueTimestamps::default(),
             metrics,
         }
     }
@@ -52,12 +48,12 @@ impl FileLines {
 
 impl LineBuffer for FileLines {
     fn add(&mut self, lines: Vec<TailedLine>) {
-        self.times.catch_up();
-        self.entries.extend(lines.into_iter().map(|line| {
+        let times = clock::log_times(lines.len());
+        self.entries.extend(times.zip(lines).map(|(time, line)| {
             self.end = Some(line.end);
             self.bytes += line.text.len();
             LokiEntry {
-                timestamp_nanoseconds: self.times.next(),
+                timestamp_nanoseconds: time.cast_signed(),
                 line: self.charset.text(line.text),
                 metadata: Vec::new(),
             }

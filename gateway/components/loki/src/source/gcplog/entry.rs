@@ -12,15 +12,15 @@ use engine::{
     relabel::RelabelRules,
 };
 use serde::{Deserialize, Deserializer};
+use support::time::log_time;
 
-use super::super::{UniqueTimestamps, labeler::EntryLabeler};
+use super::super::labeler::EntryLabeler;
 use crate::text;
 
 pub(super) struct EntryConverter {
     labeler: EntryLabeler,
     keeps_time: bool,
     is_whole: bool,
-    times: UniqueTimestamps,
 }
 
 #[derive(Default, Deserialize)]
@@ -66,13 +66,10 @@ impl EntryConverter {
         keeps_time: bool,
         is_whole: bool,
     ) -> Self {
-        let mut times = UniqueTimestamps::default();
-        times.catch_up();
         Self {
             labeler: EntryLabeler::with_job(ctx, labels, rules.clone()),
             keeps_time,
             is_whole,
-            times,
         }
     }
 
@@ -89,8 +86,7 @@ impl EntryConverter {
         let time = if self.keeps_time {
             entry_time(&entry)?
         } else {
-            self.times.catch_up();
-            self.times.next()
+            log_time()
         };
 
         let set = self.labeler.begin();

@@ -14,10 +14,10 @@ use kafka::{
 use kafka_support::record_tenant;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use support::time::log_time;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::source::{
-    UniqueTimestamps,
     labeler::EntryLabeler,
     positions::{PositionStore, TargetPosition},
     source_output::{AttachedState, Drops, PipelineRefused, SourceOutput},
@@ -76,7 +76,6 @@ pub(in crate::source) struct RecordConverter {
 
 struct ConverterState {
     labeler: EntryLabeler,
-    times: UniqueTimestamps,
     /// This consumer's member ID.
     member: String,
     positions: BTreeMap<PartitionId, TargetPosition<2>>,
@@ -101,7 +100,6 @@ impl RecordConverter {
             positions,
             state: Mutex::new(ConverterState {
                 labeler: settings.labeler,
-                times: UniqueTimestamps::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
             }),
@@ -142,7 +140,6 @@ impl RecordConverter {
         let header = self.tenant_header();
         let mut state = self.state();
         let state = &mut *state;
-        state.times.catch_up();
 
         let mut lines = BTreeMap::<Tenant, Vec<_>>::new();
         let mut drops = Drops::new();
@@ -167,7 +164,7 @@ impl RecordConverter {
                     let tenant = record_tenant(&record, header);
                     let incoming_time = incoming_time(&line, &record).filter(|_| self.keeps_time);
                     let entry = LokiEntry {
-                        timestamp_nanoseconds: incoming_time.unwrap_or_else(|| state.times.next()),
+                        timestamp_nanoseconds: incoming_time.unwrap_or_else(log_time),
                         line: line.text,
                         metadata: Vec::new(),
                     };

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use engine::batch::{Labels, LokiEntry, LokiPayload, Payload};
 use stanza::syslog::{FrameDecoder, SyslogMessage};
+use support::time::log_time;
 
 use super::{
-    super::{UniqueTimestamps, labeler::EntryLabeler, source_output::Drops},
+    super::{labeler::EntryLabeler, source_output::Drops},
     ListenerBlock, ListenerState, SyslogFormat,
 };
 
@@ -22,7 +23,6 @@ pub(super) struct SyslogPeer {
 pub(super) struct SyslogReader {
     listener: Arc<ListenerState>,
     labeler: EntryLabeler,
-    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, LokiEntry)>,
     drops: Drops,
 }
@@ -33,7 +33,6 @@ impl SyslogReader {
         Self {
             labeler: EntryLabeler::new(labels, listener.rules.clone()),
             listener,
-            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             drops: Drops::new(),
         }
@@ -62,7 +61,6 @@ impl SyslogReader {
         has_more: bool,
         is_over: bool,
     ) {
-        self.times.catch_up();
         while let Some(message) = frames.next(has_more) {
             if message.starts_with(b"<") {
                 self.read(message, peer, false);
@@ -134,7 +132,7 @@ impl SyslogReader {
         let time = message.time.filter(|_| block.use_incoming_timestamp);
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
         let entry = LokiEntry {
-            timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
+            timestamp_nanoseconds: time.unwrap_or_else(log_time),
             line: if block.use_rfc5424_message && block.syslog_format == SyslogFormat::Rfc5424 {
                 text.to_owned()
             } else {

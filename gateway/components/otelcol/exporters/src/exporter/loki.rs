@@ -57,7 +57,7 @@ use support::{
     component_metrics::counter,
     rate_limited_log::RateLimitedLog,
     receivers::loki::{LogsReceiver, fanout},
-    time::now,
+    time::log_time,
 };
 use tokio::time::Instant;
 
@@ -152,9 +152,9 @@ impl Consumer for Component {
             let body = body.map_err(|error| malformed(error.to_string()))?;
             let mut memory = self.ctx.working_memory(&batch);
             let (mut loki, failed) = if self.restores_entries {
-                restore::restore_request(&body, now(), &mut memory)?
+                restore::restore_request(&body, log_time, &mut memory)?
             } else {
-                translate_request(&body, now(), &mut memory)?
+                translate_request(&body, log_time, &mut memory)?
             };
             memory.attach_all(&mut batch.context)?;
             if loki.names_other_tenant(&batch.context.tenant) {
@@ -246,7 +246,7 @@ impl ConvertedLines {
 /// be thousands of times larger than the request.
 fn translate_request(
     body: &[u8],
-    now: i64,
+    now: fn() -> i64,
     memory: &mut WorkingMemory,
 ) -> Result<(LokiPayload, ConversionErrors), Refusal> {
     let mut lines = ConvertedLines::default();
@@ -306,7 +306,7 @@ fn convert_record(
     record: &LogRecord,
     resource: &[KeyValue],
     scope: Option<&InstrumentationScope>,
-    now: i64,
+    now: fn() -> i64,
 ) -> Result<(Labels, LokiEntry), String> {
     let mut attributes = record.attributes.clone();
     add_level(record, &mut attributes);
@@ -331,11 +331,12 @@ fn line_format(attributes: &[KeyValue], resource: &[KeyValue]) -> String {
     format.map_or_else(|| "json".to_owned(), |value| format_plain(Some(value)))
 }
 
-/// Creates an entry with the first of `times` that is set.
-fn loki_entry(line: String, times: [u64; 2], now: i64) -> LokiEntry {
+/// Creates an entry with the first of `times` that is set, or else with the result of `now`.
+fn loki_entry(line: String, times: [u64; 2], now: fn() -> i64) -> LokiEntry {
     let time = times.into_iter().find(|time| *time != 0);
     LokiEntry {
-        timestamp_nanoseconds: time.map_or(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
+        timestamp_nanoseconds: time
+            .map_or_else(now, |time| i64::try_from(time).unwrap_or(i64::MAX)),
         line,
         metadata: Vec::new(),
     }
@@ -664,7 +665,7 @@ mod tests {
 
     fn convert_request(request: &ExportLogsServiceRequest) -> (LokiPayload, ConversionErrors) {
         let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
-        translate_request(&request.encode_to_vec(), 7, &mut memory).unwrap()
+        translate_request(&request.encode_to_vec(), || 7, &mut memory).unwrap()
     }
 
     /// Returns the labels and line of one record.
@@ -796,7 +797,7 @@ mod tests {
             let mut request = logs_request(sample_record(&[]), &[("process.command_line", &long)]);
             request.resource_logs[0].scope_logs[0].log_records = vec![sample_record(&[]); records];
             let mut memory = WorkingMemory::new(&budget, &BatchContext::default());
-            translate_request(&request.encode_to_vec(), 7, &mut memory).map(|_| budget.used())
+            translate_request(&request.encode_to_vec(), || 7, &mut memory).map(|_| budget.used())
         };
 
         assert!(reserved_for(10).unwrap() > 100_000);

@@ -189,7 +189,7 @@ impl Component {
         let mut memory = self.ctx.working_memory(&batch);
         let (records, logs) =
             self.log_lines
-                .convert_request(&body, clock::nanoseconds(), &mut memory)?;
+                .convert_request(&body, clock::log_time, &mut memory)?;
         forward_derived(memory, &self.output, batch, (Signal::Logs, records, logs)).await
     }
 }
@@ -229,11 +229,11 @@ fn any_text(text: String) -> Option<AnyValue> {
 }
 
 impl SpanLogger {
-    /// Converts a request received at `now`. Also returns the number of records.
+    /// Converts a request, and calls `now` for each record. Also returns the number of records.
     fn convert_request(
         &self,
         body: &[u8],
-        now: u64,
+        now: fn() -> u64,
         memory: &mut WorkingMemory,
     ) -> Result<(u64, Vec<u8>), Refusal> {
         let mut records = 0;
@@ -263,7 +263,7 @@ impl SpanLogger {
         &self,
         entry: Scope<'_>,
         resource: &[KeyValue],
-        now: u64,
+        now: fn() -> u64,
         memory: &mut WorkingMemory,
     ) -> Result<(u64, Vec<u8>), Refusal> {
         let mut records = 0;
@@ -278,7 +278,7 @@ impl SpanLogger {
                 let mut convert = |span: &Span, memory: &mut WorkingMemory| {
                     let is_new = last_trace.replace(span.trace_id.clone()) != last_trace;
                     self.span(span, scope, resource, is_new, |mut record| {
-                        record.observed_time_unix_nano = now;
+                        record.observed_time_unix_nano = now();
                         memory.reserve(RECORD_COPIES * record.encoded_len())?;
                         write::bytes(&mut logs, INNER, &record.encode_to_vec());
                         records += 1;
@@ -473,7 +473,7 @@ mod tests {
         let arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
         let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 20), &BatchContext::default());
         let (count, logs) = SpanLogger(arguments)
-            .convert_request(&sample_request().encode_to_vec(), 400, &mut memory)
+            .convert_request(&sample_request().encode_to_vec(), || 400, &mut memory)
             .unwrap();
         let logs = ExportLogsServiceRequest::decode(&*logs).unwrap();
         let scopes = logs.resource_logs.into_iter().flat_map(|it| it.scope_logs);

@@ -70,7 +70,7 @@ use support::{
     json_size::parsed_size,
     push_ingest::PushIngest,
     receivers::loki::{self, LogsReceiver},
-    time::now,
+    time::log_time,
 };
 use syntax::{ByteSize, Secret};
 use tokio::time::Instant;
@@ -587,7 +587,6 @@ struct LabeledLines<'a> {
     arguments: &'a Arguments,
     meta: &'a OrderedPairs,
     reservation: &'a mut RequestReservation,
-    now: i64,
     entries: Vec<(Arc<Labels>, LokiEntry)>,
     bytes: usize,
     invalid: u64,
@@ -604,7 +603,6 @@ impl<'a> LabeledLines<'a> {
             arguments,
             meta,
             reservation,
-            now: now(),
             entries: Vec::new(),
             bytes: 0,
             invalid: 0,
@@ -654,7 +652,7 @@ impl<'a> LabeledLines<'a> {
             });
 
         let entry = LokiEntry {
-            timestamp_nanoseconds: self.now,
+            timestamp_nanoseconds: log_time(),
             line,
             metadata: Vec::new(),
         };

@@ -339,7 +339,7 @@ impl DatadogHandler {
                 BodyFormat::Other(Arc::new(move |body, budget| {
                     let options = LogOptions {
                         decode_json_message,
-                        now: clock::nanoseconds(),
+                        observed_time: clock::log_time,
                         date: clock::of_rfc3339,
                     };
                     datadog::translate_logs(body, options, budget)

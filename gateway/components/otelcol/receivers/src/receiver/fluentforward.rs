@@ -330,7 +330,7 @@ fn translate_event(
                 error.to_string()
             })
         };
-        match fluent::event_with_body(event, clock::nanoseconds(), body, budget, inflate) {
+        match fluent::event_with_body(event, clock::log_time, body, budget, inflate) {
             Err(error) if can_skip && !error.is_limit() => Ok(Event {
                 dropped: 1,
                 reason: Some(error),

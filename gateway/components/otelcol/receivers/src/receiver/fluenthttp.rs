@@ -225,7 +225,7 @@ impl EventRequest {
         drop((values, entries));
         let event = fluent::event_with_body(
             &event,
-            clock::nanoseconds(),
+            clock::log_time,
             RecordBody::Record,
             budget,
             |_, plain| Ok(plain.to_vec()),

@@ -286,9 +286,8 @@ impl PendingRecords {
     }
 
     fn add(&mut self, pieces: Vec<String>) {
-        let observed = clock::nanoseconds().cast_signed();
-        for text in pieces {
-            let mut entry = LogEntry::new(text, observed, (0, 0));
+        for (observed, text) in clock::log_times(pieces.len()).zip(pieces) {
+            let mut entry = LogEntry::new(text, observed.cast_signed(), (0, 0));
             entry.is_raw = self.listener.settings.text.is_bytes;
             entry.attributes.clone_from(&self.attributes);
             if let Err(error) = self.listener.settings.attributes.apply(&mut entry)

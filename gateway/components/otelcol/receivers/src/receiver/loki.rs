@@ -126,7 +126,7 @@ impl Component {
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let loki = batch.payload.loki()?;
         let mut memory = self.ctx.working_memory(&batch);
-        let now = clock::nanoseconds();
+        let now = clock::log_time;
         let otlp = if self.is_lossless {
             lossless::translate_streams(loki, &batch.context, now, &mut memory)
         } else {
@@ -139,18 +139,18 @@ impl Component {
     }
 }
 
-/// Converts all streams to one request, with `now_nanoseconds` as the observed time. Every record
-/// repeats the labels of its stream.
+/// Converts all streams to one request, with an observed time from `now` for each record. Every
+/// record repeats the labels of its stream.
 fn translate_streams(
     loki: &LokiPayload,
-    now_nanoseconds: u64,
+    now: fn() -> u64,
     meter: &mut dyn MemoryMeter,
 ) -> OtlpPayload {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
         entries.map(|entry| {
             let attributes = entry_attributes(&stream.labels, entry);
-            log_record(entry, attributes, now_nanoseconds).encode_to_vec()
+            log_record(entry, attributes, now()).encode_to_vec()
         })
     });
     let mut scope = Vec::new();
@@ -295,8 +295,11 @@ mod tests {
                 entries: vec![entry.clone(), entry],
             };
 
-            let otlp =
-                translate_streams(&LokiPayload::new(vec![stream]), NOW, &mut protos::Unmetered);
+            let otlp = translate_streams(
+                &LokiPayload::new(vec![stream]),
+                || NOW,
+                &mut protos::Unmetered,
+            );
             let body = otlp.bytes().unwrap();
             let counts = protos::check(Signal::Logs, &body, &protos::Budget::UNLIMITED);
             assert_eq!((otlp.items(), counts.unwrap().items), (2, 2));
@@ -355,7 +358,7 @@ mod tests {
             entries: vec![entry; 1000],
         };
         let mut charged = ChargedBytes(0);
-        translate_streams(&LokiPayload::new(vec![stream]), NOW, &mut charged);
+        translate_streams(&LokiPayload::new(vec![stream]), || NOW, &mut charged);
         assert!(charged.0 > 2 * 1000 * 10_000);
     }
 }

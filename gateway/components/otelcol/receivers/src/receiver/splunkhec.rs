@@ -374,6 +374,7 @@ impl HecHandler {
                 .into_iter()
                 .collect(),
             now: clock::nanoseconds(),
+            observed_time: clock::log_time,
         }
     }
 }

@@ -26,7 +26,7 @@ use support::{
     shared_fanout::SharedFanout,
     source_output::{AttachedState, PipelineRefused, SourceOutput},
     targets::TargetFeed,
-    time::now,
+    time::log_time,
 };
 use tokio::{
     sync::{mpsc::Receiver, watch},
@@ -350,11 +350,10 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
             Arc::new(Labels::from_iter(labels))
         };
         let mut streams: BTreeMap<&'static str, Arc<Labels>> = BTreeMap::new();
-        let now = now();
         LokiPayload::gather(lines.into_iter().map(|line| {
             let labels = streams.entry(line.op).or_insert_with(|| labels(line.op));
             let entry = LokiEntry {
-                timestamp_nanoseconds: line.time.unwrap_or(now),
+                timestamp_nanoseconds: line.time.unwrap_or_else(log_time),
                 line: line.text,
                 metadata: Vec::new(),
             };

@@ -41,7 +41,7 @@ const ATTRIBUTES_FIELD: u32 = 6;
 pub(super) struct EncodedConverter<'a> {
     resource: &'a [KeyValue],
     scope: &'a InstrumentationScope,
-    now: i64,
+    now: fn() -> i64,
     templates: HashMap<Vec<u8>, LineTemplate>,
     last_layout: Option<Rc<LineLayout>>,
     /// The memory charged for the templates, except for their labels.
@@ -86,7 +86,11 @@ struct RecordFields<'a> {
 }
 
 impl<'a> EncodedConverter<'a> {
-    pub(super) fn new(resource: &'a [KeyValue], scope: &'a InstrumentationScope, now: i64) -> Self {
+    pub(super) fn new(
+        resource: &'a [KeyValue],
+        scope: &'a InstrumentationScope,
+        now: fn() -> i64,
+    ) -> Self {
         Self {
             resource,
             scope,

@@ -26,7 +26,7 @@ use super::{
 /// Converts a request to Loki streams. Records from other receivers are converted as usual.
 pub(super) fn restore_request(
     body: &[u8],
-    now: i64,
+    now: fn() -> i64,
     memory: &mut WorkingMemory,
 ) -> Result<(LokiPayload, ConversionErrors), Refusal> {
     let mut lines = ConvertedLines::default();
@@ -40,7 +40,7 @@ fn restore_scope(
     resource: &[KeyValue],
     scope: &InstrumentationScope,
     records: Scope<'_>,
-    now: i64,
+    now: fn() -> i64,
     lines: &mut ConvertedLines,
     memory: &mut WorkingMemory,
 ) -> Result<(), Refusal> {
@@ -84,7 +84,7 @@ fn stream_labels(resource: &[KeyValue], scope: &InstrumentationScope) -> Labels 
 }
 
 /// Restores a record in Alloy's layout, whose attributes mix labels and structured metadata.
-fn split_attributes(record: &LogRecord, hint: &str, now: i64) -> (Labels, LokiEntry) {
+fn split_attributes(record: &LogRecord, hint: &str, now: fn() -> i64) -> (Labels, LokiEntry) {
     let names: HashSet<&str> = hint.split(',').collect();
     let is_added = |key: &str| {
         key == LABELS_HINT
@@ -103,7 +103,7 @@ fn split_attributes(record: &LogRecord, hint: &str, now: i64) -> (Labels, LokiEn
 fn original_entry<'a>(
     record: &LogRecord,
     metadata: impl Iterator<Item = &'a KeyValue>,
-    now: i64,
+    now: fn() -> i64,
 ) -> LokiEntry {
     let times = [record.time_unix_nano, record.observed_time_unix_nano];
     LokiEntry {

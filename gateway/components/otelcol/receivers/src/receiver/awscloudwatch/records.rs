@@ -23,7 +23,6 @@ pub(super) fn encode_events(
     events: Vec<LogEvent>,
 ) -> OtlpPayload {
     let count = events.len() as u64;
-    let now = clock::nanoseconds();
     let mut streams: BTreeMap<String, Vec<LogRecord>> = BTreeMap::new();
     for event in events {
         streams
@@ -31,7 +30,7 @@ pub(super) fn encode_events(
             .or_default()
             .push(LogRecord {
                 time_unix_nano: event.timestamp.saturating_mul(1_000_000),
-                observed_time_unix_nano: now,
+                observed_time_unix_nano: clock::log_time(),
                 body: Some(string_value(event.message)),
                 attributes: vec![text_attribute("id", &event.event_id)],
                 ..LogRecord::default()

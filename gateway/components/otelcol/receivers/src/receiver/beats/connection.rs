@@ -290,7 +290,7 @@ impl BeatsListener {
         let record = if fits && buffer_bytes + tree_bytes <= memory_max {
             batch.memory.reserve(tree_bytes)?;
             let translate =
-                move || encode_record(&json, clock::nanoseconds()).map_err(|error| (error, json));
+                move || encode_record(&json, clock::log_time()).map_err(|error| (error, json));
             let record = offload(length, translate).await;
             let record =
                 record.map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;
@@ -328,7 +328,7 @@ impl BeatsListener {
                 Some(encode_unparsed_record(
                     &text,
                     &refusal.to_string(),
-                    clock::nanoseconds(),
+                    clock::log_time(),
                 ))
             }
         };

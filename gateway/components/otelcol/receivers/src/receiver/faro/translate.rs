@@ -139,7 +139,7 @@ fn log_record(kind: &str, item: &Json, meta: &LineFields) -> LogRecord {
         ));
     }
     LogRecord {
-        observed_time_unix_nano: clock::nanoseconds(),
+        observed_time_unix_nano: clock::log_time(),
         body: Some(string_value(meta.line(kind, item))),
         attributes,
         trace_id: id("trace_id", 16),

@@ -260,11 +260,11 @@ impl PendingRecords {
     }
 
     fn add_pieces(&mut self, pieces: impl ExactSizeIterator<Item = Piece>) {
-        let observed = clock::nanoseconds().cast_signed();
+        let times = clock::log_times(pieces.len());
         let last = self.record;
         let first = last - pieces.len() as u64 + 1;
-        for (record, (text, lines)) in (first..).zip(pieces) {
-            let mut entry = LogEntry::new(text, observed, lines);
+        for ((record, observed), (text, lines)) in (first..).zip(times).zip(pieces) {
+            let mut entry = LogEntry::new(text, observed.cast_signed(), lines);
             entry.is_raw = self.settings.text.is_bytes;
             entry.path = Some(self.path.clone());
             entry.metadata = self.metadata.as_ref().map(|it| it.current.clone());

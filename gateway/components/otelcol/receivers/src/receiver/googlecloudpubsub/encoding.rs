@@ -80,7 +80,7 @@ fn log_request(text: &[u8]) -> Vec<u8> {
         String::from_utf8_lossy(text).into_owned(),
     ));
     let log_records = vec![LogRecord {
-        observed_time_unix_nano: clock::nanoseconds(),
+        observed_time_unix_nano: clock::log_time(),
         body: Some(AnyValue { value }),
         ..LogRecord::default()
     }];

@@ -109,7 +109,7 @@ impl Component {
             *message = String::from_utf8_lossy(&bytes).into();
         }
 
-        let mut entry = LogEntry::new("", clock::nanoseconds().cast_signed(), (0, 0));
+        let mut entry = LogEntry::new("", clock::log_time().cast_signed(), (0, 0));
         entry.body = fields.into();
         entry.timestamp = microseconds.checked_mul(1000);
         if self.arguments.include_log_record_original {

@@ -61,7 +61,7 @@ pub(super) fn to_record(event: &Value) -> (Resource, LogRecord) {
 
     let record = LogRecord {
         time_unix_nano: time.unwrap_or_default(),
-        observed_time_unix_nano: clock::nanoseconds(),
+        observed_time_unix_nano: clock::log_time(),
         severity_number: severity as i32,
         severity_text: severity_text.to_owned(),
         body: Some(AnyValue {

@@ -57,7 +57,7 @@ impl ObjectRecords {
             object = json!({"type": change, "object": object});
         }
         let record = LogRecord {
-            observed_time_unix_nano: clock::nanoseconds(),
+            observed_time_unix_nano: clock::log_time(),
             attributes,
             body: Some(AnyValue {
                 value: to_otlp(object, 0),

@@ -173,7 +173,7 @@ impl RecordEncoding {
 fn log_request(body: Option<Value>, time: i64) -> Vec<u8> {
     let record = LogRecord {
         time_unix_nano: u64::try_from(time).unwrap_or_default(),
-        observed_time_unix_nano: clock::nanoseconds(),
+        observed_time_unix_nano: clock::log_time(),
         body: Some(AnyValue { value: body }),
         ..LogRecord::default()
     };

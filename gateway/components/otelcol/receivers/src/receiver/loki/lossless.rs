@@ -23,7 +23,7 @@ const IDENTITY: u32 = 1;
 pub(super) fn translate_streams(
     loki: &LokiPayload,
     context: &BatchContext,
-    now_nanoseconds: u64,
+    now: fn() -> u64,
     meter: &mut dyn MemoryMeter,
 ) -> OtlpPayload {
     // In `loki.write`, a login outranks `tenant_id` as the label does, but an archive has no logins.
@@ -46,7 +46,7 @@ pub(super) fn translate_streams(
         for entry in &stream.entries {
             let metadata = entry.metadata.iter();
             let attributes = metadata.map(|(name, value)| text_attribute(name, value));
-            let record = log_record(entry, attributes.collect(), now_nanoseconds).encode_to_vec();
+            let record = log_record(entry, attributes.collect(), now()).encode_to_vec();
             if !meter.charge(RECORD_COPIES * record.len()) {
                 break 'streams;
             }

@@ -54,10 +54,9 @@ impl PushEncoding {
         let attributes_max = push.streams.iter().map(attributes_max).max();
         memory.charge((attributes_max.unwrap_or_default() * ATTRIBUTE_BYTES) as u64)?;
 
-        let now = clock::nanoseconds();
         let mut request = LogRequestBuilder::default();
         for stream in &push.streams {
-            for entry in &stream.entries {
+            for (now, entry) in clock::log_times(stream.entries.len()).zip(&stream.entries) {
                 let record = log_record(&stream.labels, entry, keeps_time, now);
                 memory.charge(request.push(&record) as u64)?;
             }

@@ -92,11 +92,11 @@ fn encoded_and_decoded_records_convert_identically() {
         };
         let records: Vec<_> = (0..40).map(|_| random_record(rng)).collect();
         let mut memory = WorkingMemory::new(&MemoryBudget::new(1 << 30), &BatchContext::default());
-        let mut converter = EncodedConverter::new(&resource, &scope, 7);
+        let mut converter = EncodedConverter::new(&resource, &scope, || 7);
         for encoded in &records {
             if let Some((labels, entry)) = converter.convert(encoded, &mut memory).unwrap() {
                 let decoded = LogRecord::decode(encoded.as_slice()).unwrap();
-                let expected = convert_record(&decoded, &resource, Some(&scope), 7).unwrap();
+                let expected = convert_record(&decoded, &resource, Some(&scope), || 7).unwrap();
                 assert_eq!(
                     (&*labels, &entry),
                     (&expected.0, &expected.1),
