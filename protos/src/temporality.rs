@@ -72,6 +72,11 @@ pub trait UndoableState: ExpiringState {
 
     /// Undoes the changes of a request that was not accepted.
     fn take_back(&mut self, parts: Self::Parts);
+
+    /// Undoes the changes of a request that repeated an accepted one, and is not retried.
+    fn discard_duplicate(&mut self, parts: Self::Parts) {
+        self.take_back(parts);
+    }
 }
 
 /// A converted request.

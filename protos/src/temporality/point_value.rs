@@ -243,6 +243,42 @@ impl PointValue {
         true
     }
 
+    /// The value of a sum, or the sum of a histogram.
+    #[inline]
+    pub(super) fn sum(&self) -> Option<f64> {
+        match self {
+            Self::Int(value) => Some(*value as f64),
+            Self::Double(sum) | Self::Summary { sum, .. } => Some(*sum),
+            Self::Histogram(value) => value.values.sum,
+            Self::Exponential(value) => value.values.sum,
+        }
+    }
+
+    /// Reverses the last addition, or returns false. It needs the previous [`PointValue::sum`],
+    /// because a total that a rounding error has lowered looks like a counter reset.
+    pub(super) fn undo_addition(&mut self, added: &Self, sum: Option<f64>) -> bool {
+        match (self, added) {
+            (Self::Int(all), Self::Int(added)) => *all = all.saturating_sub(*added),
+            (Self::Double(all), _) => *all = sum.unwrap_or_default(),
+            (Self::Histogram(all), Self::Histogram(added)) => {
+                let Ok(left) = all.since(added) else {
+                    return false;
+                };
+                let values = HistogramStats { sum, ..all.values };
+                **all = HistogramValue { values, ..left };
+            }
+            (Self::Exponential(all), Self::Exponential(added)) => {
+                let Some(left) = all.since(added) else {
+                    return false;
+                };
+                let values = HistogramStats { sum, ..all.values };
+                **all = ExponentialValue { values, ..left };
+            }
+            _ => return false,
+        }
+        true
+    }
+
     /// Keeps the sum of `previous` if this histogram has none, as the base of the next delta.
     pub(super) fn inherit_sum(&mut self, previous: &Self) {
         let (stats, previous) = match (self, previous) {

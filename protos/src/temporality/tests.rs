@@ -939,3 +939,34 @@ fn stale_baseline_under_another_ring_key_is_replaced() {
         assert_eq!(added(&converted), expected);
     }
 }
+
+#[test]
+fn duplicate_request_leaves_the_total_as_it_was() {
+    let delta = |value: f64, time| {
+        let point = NumberDataPoint {
+            time_unix_nano: time,
+            value: Some(number_data_point::Value::AsDouble(value)),
+            ..NumberDataPoint::default()
+        };
+        request(Data::Sum(Sum {
+            data_points: vec![point],
+            aggregation_temporality: DELTA,
+            is_monotonic: true,
+        }))
+    };
+    let mut totals = RunningTotals::default();
+    totals.convert(&delta(0.1, 1), usize::MAX, u64::MAX);
+    let twice = [delta(1e9, 2), delta(5.0, 3)].concat();
+    let (_, applied) = totals.convert(&twice, usize::MAX, u64::MAX);
+    totals.discard_duplicate(applied);
+
+    let (converted, _) = totals.convert(&delta(0.0, 2), usize::MAX, u64::MAX);
+    let Some(Data::Sum(sum)) = left(&converted) else {
+        panic!("{converted:?}");
+    };
+    let point = &sum.data_points[0];
+    assert_eq!(
+        (point.value, point.time_unix_nano),
+        (Some(number_data_point::Value::AsDouble(0.1)), 2)
+    );
+}

@@ -57,6 +57,18 @@ struct SeriesTotal {
     known: Vec<u64>,
     /// When the last point was received.
     seen: u64,
+    /// Increases whenever the total changes or is sent.
+    version: u32,
+}
+
+/// How a delta has changed its total.
+#[derive(Clone, Copy, PartialEq)]
+enum Addition {
+    Whole,
+    /// The total already included refused deltas.
+    Remainder,
+    /// The delta has other buckets, and starts a new total.
+    Restart,
 }
 
 /// The deltas that a request added, to be undone if it is refused.
@@ -69,6 +81,10 @@ struct AppliedDelta {
     hash: u64,
     /// The `sent` time before and after this point.
     sent: (u64, u64),
+    /// The version after this point, if all of it was added.
+    version: Option<u32>,
+    /// The total's [`PointValue::sum`] before this point.
+    previous_sum: Option<f64>,
 }
 
 impl ExpiringState for RunningTotals {
@@ -87,6 +103,10 @@ impl UndoableState for RunningTotals {
     /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
     fn take_back(&mut self, applied: AppliedDeltas) {
         applied.0.undo(&mut self.series, SeriesTotal::refuse);
+    }
+
+    fn discard_duplicate(&mut self, applied: AppliedDeltas) {
+        applied.0.undo(&mut self.series, SeriesTotal::subtract);
     }
 }
 
@@ -149,6 +169,7 @@ impl MovableState for RunningTotals {
                 sent: series.sent,
                 known: series.known,
                 seen: series.seen,
+                version: 0,
             };
             self.charge
                 .replace(local.map_or(0, |local| local.bytes), state.bytes);
@@ -248,6 +269,7 @@ impl RunningTotals {
         if point.is_interval() && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
             return if point.time == series.latest {
+                series.next_version();
                 series.replace_point(point)
             } else {
                 PointOutcome::Dropped("repeated")
@@ -256,9 +278,16 @@ impl RunningTotals {
         if !is_new && self.requires_order && !series.admit(point) {
             return PointOutcome::Dropped("out_of_order");
         }
-        if !is_new && !series.add(point, &amount) {
-            return PointOutcome::Dropped("bucket_mismatch");
-        }
+        let (addition, previous_sum) = if is_new {
+            (Addition::Whole, amount.sum().map(|_| 0.0))
+        } else {
+            let previous_sum = series.total.sum();
+            let Some(addition) = series.add(point, &amount) else {
+                return PointOutcome::Dropped("bucket_mismatch");
+            };
+            (addition, previous_sum)
+        };
+        series.next_version();
         let before = series.sent;
         let outcome = series.send(point, hash, now);
         applied.0.push(
@@ -267,6 +296,8 @@ impl RunningTotals {
                 amount,
                 hash,
                 sent: (before, series.sent),
+                version: (addition == Addition::Whole).then_some(series.version),
+                previous_sum,
             },
         );
         if before == 0
@@ -297,7 +328,12 @@ impl SeriesTotal {
             known: Vec::with_capacity(KNOWN),
             seen: 0,
             bytes: 0,
+            version: 0,
         }
+    }
+
+    fn next_version(&mut self) {
+        self.version = self.version.wrapping_add(1);
     }
 
     /// Continues the total at a point's time, if the previous points were from the far future.
@@ -321,17 +357,20 @@ impl SeriesTotal {
         is_retry
     }
 
-    /// Adds a point. Returns false if its buckets do not match the total.
-    fn add(&mut self, point: ParsedPoint<'_>, amount: &PointValue) -> bool {
+    /// Adds a point. Returns `None` if its buckets do not match the total.
+    fn add(&mut self, point: ParsedPoint<'_>, amount: &PointValue) -> Option<Addition> {
         if self.refused.is_none() && self.total.add_in_place(amount) {
-            return true;
+            return Some(Addition::Whole);
         }
 
         let Some(more) = self.without_refused(amount) else {
-            return true;
+            return Some(Addition::Remainder);
         };
         match self.total.with(&more) {
-            Some(total) => self.total = total,
+            Some(total) => {
+                self.total = total;
+                Some(Addition::Remainder)
+            }
             // Newer points with different buckets reset the series.
             None if point.time > self.latest => {
                 *self = Self {
@@ -339,12 +378,13 @@ impl SeriesTotal {
                     sent: self.sent,
                     seen: self.seen,
                     bytes: self.bytes,
+                    version: self.version,
                     ..Self::new(point, amount)
                 };
+                Some(Addition::Restart)
             }
-            None => return false,
+            None => None,
         }
-        true
     }
 
     /// Returns the total that replaces an added point.
@@ -388,6 +428,7 @@ impl SeriesTotal {
         }
         self.sent = time;
         self.seen = now;
+        self.next_version();
         Some(copy_without(&self.write(point, time), &[FLAGS]))
     }
 
@@ -403,6 +444,19 @@ impl SeriesTotal {
         let is_in_total = left.is_some();
         self.refused = Some(left.unwrap_or(refused));
         (!is_in_total).then(|| amount.clone())
+    }
+
+    /// Removes a duplicate from the total. If another request has sent a total that includes it, the
+    /// next deltas are reduced instead.
+    fn subtract(&mut self, part: AppliedDelta) {
+        if part.version != Some(self.version)
+            || !self.total.undo_addition(&part.amount, part.previous_sum)
+        {
+            return self.refuse(part);
+        }
+        self.version = self.version.wrapping_sub(1);
+        self.sent = part.sent.0;
+        self.known.retain(|hash| *hash != part.hash);
     }
 
     fn refuse(&mut self, part: AppliedDelta) {

@@ -29,14 +29,17 @@ impl<C> UndoLog<C> {
         self.changes.push((self.keys.len(), change));
     }
 
-    /// Calls `undo_change` for each change whose series still exists.
-    pub(super) fn undo<S>(self, series: &mut SeriesMap<Box<S>>, undo_change: impl Fn(&mut S, C)) {
-        let mut key_start = 0;
-        for (key_end, change) in self.changes {
+    /// Calls `undo_change` for each change whose series still exists, newest first.
+    pub(super) fn undo<S>(
+        mut self,
+        series: &mut SeriesMap<Box<S>>,
+        undo_change: impl Fn(&mut S, C),
+    ) {
+        while let Some((key_end, change)) = self.changes.pop() {
+            let key_start = self.changes.last().map_or(0, |(end, _)| *end);
             if let Some(state) = series.find(&self.keys[key_start..key_end]) {
                 undo_change(state, change);
             }
-            key_start = key_end;
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, StagedWrites, Ten
 pub struct CommitEffects {
     drops: Vec<DroppedItems>,
     counts: Vec<(Counter, u64)>,
-    actions: Vec<Arc<dyn Fn() + Send + Sync>>,
+    actions: Vec<Arc<dyn Fn(wal::Committed) + Send + Sync>>,
 }
 
 /// Items that a component accepted and did not forward. They are recorded in the ledger.
@@ -60,6 +60,15 @@ impl CommitEffects {
 
     /// Adds an arbitrary action.
     pub fn then(&mut self, action: impl Fn() + Send + Sync + 'static) {
+        self.on_commit(move |committed| {
+            if committed == wal::Committed::Appended {
+                action();
+            }
+        });
+    }
+
+    /// Adds an action that also runs if the batch is a duplicate, which is not stored.
+    pub fn on_commit(&mut self, action: impl Fn(wal::Committed) + Send + Sync + 'static) {
         self.actions.push(Arc::new(action));
     }
 
@@ -85,7 +94,16 @@ impl CommitEffects {
         for (counter, amount) in self.counts {
             counter.inc_by(amount);
         }
-        self.actions.into_iter().for_each(|action| action());
+        for action in self.actions {
+            action(wal::Committed::Appended);
+        }
+    }
+
+    /// Reports a duplicate to the actions of [`CommitEffects::on_commit`], and applies nothing else.
+    pub(crate) fn report_duplicate(self) {
+        for action in self.actions {
+            action(wal::Committed::Duplicate);
+        }
     }
 }
 

@@ -335,6 +335,7 @@ impl Intake {
                     .await
                 {
                     Ok((result, wal::Committed::Duplicate)) => {
+                        effects.report_duplicate();
                         self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
                         Ok(result)
                     }

@@ -12,6 +12,7 @@ pub mod output;
 pub mod read_only_server;
 pub mod request;
 pub mod s3;
+pub mod series_state;
 pub mod server_settings;
 pub mod severity;
 pub mod sharding;

@@ -372,7 +372,9 @@ impl Component {
         let (totals, converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.merge(journal.stage(totals));
-        staged.effects.then(move || pending_change.commit());
+        staged
+            .effects
+            .on_commit(move |outcome| pending_change.commit(outcome));
         Ok(staged)
     }
 }

@@ -181,7 +181,9 @@ impl Component {
         });
         let (converted, pending_change) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.effects.then(move || pending_change.commit());
+        staged
+            .effects
+            .on_commit(move |outcome| pending_change.commit(outcome));
         Ok(staged)
     }
 }

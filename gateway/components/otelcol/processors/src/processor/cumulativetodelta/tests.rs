@@ -103,7 +103,7 @@ async fn refused_increase_is_included_in_next_delta() {
         "a{}=+1@6"
     );
     fixture.component.state.tenants.forget(7);
-    assert!(fixture.component.state.tenants.is_empty());
+    assert!(fixture.component.state.tenants.tenants().is_empty());
     assert_eq!(
         fixture.send(total_batch("a", 12, 8)).await.unwrap(),
         "a{}=+12@8"

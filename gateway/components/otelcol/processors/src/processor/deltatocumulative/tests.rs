@@ -41,7 +41,7 @@ async fn deltas_are_accumulated() {
     let both = [("b", 1, 4), ("a", 1, 4)];
     assert_eq!(send(&second, &both).await.unwrap(), "b{}=1@4 a{}=10@4");
     second.tenants.forget(u64::MAX);
-    assert!(second.tenants.is_empty());
+    assert!(second.tenants.tenants().is_empty());
     assert_eq!(send(&second, &[("a", 1, 5)]).await.unwrap(), "a{}=1@5");
     let strict = component("accept_out_of_order = false");
     assert_eq!(send(&strict, &[("a", 2, 5)]).await.unwrap(), "");

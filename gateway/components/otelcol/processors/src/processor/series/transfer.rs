@@ -58,7 +58,7 @@ pub(in crate::processor) async fn export<S: MovableState + Send + 'static>(
     export: &StateExport,
     on_release: impl Fn(&Tenant),
 ) {
-    let tenants: Vec<_> = states.0.lock().keys().cloned().collect();
+    let tenants = states.tenants();
     let on_release = &on_release;
     let export_tenant = |tenant: Tenant| async move {
         let state = states.for_tenant(&tenant);
