@@ -84,9 +84,9 @@ pub use span::{Span, SpanHead};
 pub use split::{SplitPart, split, split_bytes, split_except, split_items, split_mapped};
 pub use state_charge::{StateCharge, StateMeter};
 pub use temporality::{
-    AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, KeyedSeries,
-    MovableState, RunningTotals, SentDeltas, StartTimePolicy, StartTimes, UndoableState, add_delta,
-    follows_clock_error, totals,
+    AppliedDeltas, Converted, DeltaState, ExpiringState, FirstPointPolicy, INSTANCE_ATTRIBUTE,
+    KeyedSeries, MovableState, RunningTotals, SentDeltas, StartTimePolicy, StartTimes,
+    UndoableState, add_delta, follows_clock_error, totals,
 };
 pub use translate::{FormatError, Translated};
 

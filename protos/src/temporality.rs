@@ -28,6 +28,9 @@ const TEMPORALITY: u32 = 2;
 const DELTA: i32 = 1;
 const CUMULATIVE: i32 = 2;
 
+/// The attribute that distinguishes the series of instances that write to the same backend.
+pub const INSTANCE_ATTRIBUTE: &str = "collector.instance.id";
+
 /// The drop reason for a point whose series exceeds a limit.
 const TOO_MANY_SERIES: &str = "too_many_series";
 
@@ -100,6 +103,8 @@ enum PointOutcome {
     },
     /// A point with the value zero, and the changed point.
     AfterZero(Vec<u8>, Vec<u8>),
+    /// A later point of the request includes it.
+    Merged,
     Dropped(&'static str),
 }
 
@@ -159,6 +164,7 @@ fn convert(
                             write_bytes(&mut data, POINTS, &zero);
                             write_bytes(&mut data, POINTS, &changed);
                         }
+                        PointOutcome::Merged => {}
                         PointOutcome::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
                     }
                 }
@@ -223,12 +229,20 @@ pub fn totals(body: &[u8], chosen: impl Fn(Metric<'_>) -> bool) -> Option<Vec<u8
 
 /// Whether a metric is monotonic and cumulative.
 fn is_total(metric: Metric<'_>) -> bool {
-    let is_monotonic = match metric.kind() {
+    is_monotonic(metric) && metric.temporality() == CUMULATIVE
+}
+
+/// Whether a metric has deltas whose total never decreases, as Prometheus requires of a counter.
+pub(crate) fn has_monotonic_deltas(metric: Metric<'_>) -> bool {
+    metric.temporality() == DELTA && is_monotonic(metric)
+}
+
+fn is_monotonic(metric: Metric<'_>) -> bool {
+    match metric.kind() {
         Some(MetricKind::Sum) => metric.is_monotonic(),
         Some(MetricKind::Histogram | MetricKind::ExponentialHistogram) => true,
         Some(MetricKind::Gauge | MetricKind::Summary) | None => false,
-    };
-    is_monotonic && metric.temporality() == CUMULATIVE
+    }
 }
 
 #[cfg(test)]

@@ -144,8 +144,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "otelcol.exporter.prometheus",
-        "attributes that map to the same label are joined with a semicolon, and `target_info` has \
-         at most one sample every 30 seconds",
+        "monotonic deltas are added up, attributes that map to the same label are joined with a \
+         semicolon, and `target_info` has at most one sample every 30 seconds",
     ),
     (
         "otelcol.exporter.splunkhec",

@@ -4,6 +4,7 @@
 //! Both input and output are encoded bytes, and label buffers are reused between data points.
 
 mod buckets;
+mod delta_series;
 mod exemplar;
 mod label_order;
 mod name;
@@ -25,6 +26,7 @@ use name::{LabelNameCache, MetricNameCache, NameRules};
 use point_labels::PointLabels;
 
 pub use buckets::native_histogram;
+pub use delta_series::DeltaSeries;
 pub use name::{NameTranslator, unit_words};
 
 /// Attributes that map to the `job` and `instance` labels.
@@ -94,7 +96,7 @@ pub struct Converted {
 /// Counts of data points that Prometheus cannot represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// Points with delta temporality.
+    /// Points of sums and histograms that are not cumulative.
     pub delta: u64,
     /// Histograms that are too coarse, or inconsistent.
     pub histogram: u64,
@@ -182,6 +184,19 @@ struct ResourceContext<'a, 'b> {
     point_attributes: Vec<EncodedAttribute<'a>>,
 }
 
+impl<'a, 'b> ResourceContext<'a, 'b> {
+    fn new(resource: Resource<'a>, options: Options, state: &'b mut dyn SeriesState) -> Self {
+        Self {
+            options,
+            tracks_starts: state.tracks_starts(),
+            state,
+            resource,
+            attributes: resource.attributes().collect(),
+            point_attributes: Vec::new(),
+        }
+    }
+}
+
 impl Converter {
     /// Creates a converter.
     pub fn new() -> Self {
@@ -231,14 +246,7 @@ impl Converter {
         self.may_be_out_of_order = false;
 
         for resource in resources(body) {
-            let mut request = ResourceContext {
-                options,
-                tracks_starts: state.tracks_starts(),
-                state: &mut *state,
-                resource,
-                attributes: resource.attributes().collect(),
-                point_attributes: Vec::new(),
-            };
+            let mut request = ResourceContext::new(resource, options, &mut *state);
             if let Err(error) = self.resource(&mut request, now) {
                 // Free the partial output instead of holding it until the next request.
                 self.writer = SeriesWriter::default();
@@ -301,15 +309,20 @@ impl Converter {
             self.info("target_info", "Target metadata", request, now)?;
         }
 
+        self.retain_resource_labels(request);
+        for scope in request.resource.scopes() {
+            self.scope(request, scope, now)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the resource attributes that do not become labels of every series.
+    fn retain_resource_labels(&self, request: &mut ResourceContext<'_, '_>) {
         if let Some(translator) = &self.name_rules.0 {
             request
                 .attributes
                 .retain(|attribute| translator.is_resource_label(attribute.key));
         }
-        for scope in request.resource.scopes() {
-            self.scope(request, scope, now)?;
-        }
-        Ok(())
     }
 
     /// Derives `job` and `instance` from a resource.
@@ -341,32 +354,32 @@ impl Converter {
         scope: Scope<'a>,
         now: i64,
     ) -> Result<(), OutputLimitError> {
-        let labels = [
-            ("otel_scope_name", scope.name()),
-            ("otel_scope_version", scope.version()),
-        ];
         if request.options.scope_info {
             self.set.clear();
             self.push_resource();
-            for (name, value) in labels {
+            for (name, value) in scope_labels(scope) {
                 self.set.push(name, value);
             }
             self.add(scope.attributes());
             self.info("otel_scope_info", "", request, now)?;
         }
 
+        self.share_scope_labels(scope, request.options);
+        scope
+            .entries()
+            .try_for_each(|metric| self.metric(request, Metric::new(metric)))
+    }
+
+    fn share_scope_labels(&mut self, scope: Scope<'_>, options: Options) {
         self.shared.truncate(RESOURCE_LABELS);
-        if request.options.scope_labels {
-            let owned = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        if options.scope_labels {
+            let owned =
+                scope_labels(scope).map(|(name, value)| (name.to_owned(), value.to_owned()));
             self.shared.extend(owned);
             if self.follows_collector() {
                 self.share_scope_attributes(scope);
             }
         }
-
-        scope
-            .entries()
-            .try_for_each(|metric| self.metric(request, Metric::new(metric)))
     }
 
     fn share_scope_attributes(&mut self, scope: Scope<'_>) {
@@ -531,4 +544,11 @@ impl Converter {
             Ok(())
         }
     }
+}
+
+fn scope_labels(scope: Scope<'_>) -> [(&'static str, &str); 2] {
+    [
+        ("otel_scope_name", scope.name()),
+        ("otel_scope_version", scope.version()),
+    ]
 }

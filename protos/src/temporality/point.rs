@@ -123,7 +123,12 @@ impl<'a> ParsedPoint<'a> {
         write_bytes(data, POINTS, self.encoded.bytes());
 
         let offset = data.len() - self.encoded.bytes().len();
-        let copy = &mut data[offset..];
+        self.patch(&mut data[offset..], start, number);
+    }
+
+    /// Overwrites the start time and the number in a copy of the point.
+    #[inline]
+    pub(super) fn patch(&self, copy: &mut [u8], start: u64, number: [u8; 8]) {
         copy[self.start_end - 8..self.start_end].copy_from_slice(&start.to_le_bytes());
         copy[self.number_end - 8..self.number_end].copy_from_slice(&number);
     }

@@ -1,5 +1,7 @@
 //! Converts delta metrics to cumulative ones.
 
+mod prometheus;
+
 use prost::{DecodeError, Message};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -59,6 +61,19 @@ struct SeriesTotal {
     seen: u64,
     /// Increases whenever the total changes or is sent.
     version: u32,
+}
+
+/// How the total after one delta is sent.
+#[derive(Clone, Copy)]
+struct SendRules {
+    /// Identifies the delta in a retry.
+    hash: u64,
+    /// Whether a new total starts with a zero, regardless of its attributes.
+    starts_with_zero: bool,
+    /// Whether the request has a further delta for the series, whose total can replace this one.
+    is_followed: bool,
+    /// The latest timestamp that the total can get if the delta is out of order.
+    time_max: u64,
 }
 
 /// How a delta has changed its total.
@@ -218,7 +233,13 @@ impl RunningTotals {
         let mut applied = AppliedDeltas(UndoLog::for_request(body));
         let is_delta = |metric: Metric<'_>| metric.temporality() == DELTA;
         let converted = convert(body, Some(CUMULATIVE), is_delta, |point, series| {
-            self.point(point, series, (series_max, now), &mut applied)
+            let rules = SendRules {
+                hash: xxh3_64(point.encoded.bytes()) ^ self.source_hash,
+                starts_with_zero: false,
+                is_followed: false,
+                time_max: now,
+            };
+            self.point(point, series, rules, (series_max, now), &mut applied)
         });
         (converted, applied)
     }
@@ -233,6 +254,7 @@ impl RunningTotals {
         &mut self,
         point: ParsedPoint<'_>,
         key: &[u8],
+        rules: SendRules,
         (series_max, now): (usize, u64),
         applied: &mut AppliedDeltas,
     ) -> PointOutcome {
@@ -265,7 +287,7 @@ impl RunningTotals {
         series.bytes = bytes;
         series.ring_key = self.ring_key;
 
-        let hash = xxh3_64(point.encoded.bytes()) ^ self.source_hash;
+        let hash = rules.hash;
         if point.is_interval() && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
             return if point.time == series.latest {
@@ -289,7 +311,7 @@ impl RunningTotals {
         };
         series.next_version();
         let before = series.sent;
-        let outcome = series.send(point, hash, now);
+        let outcome = series.send(point, rules);
         applied.0.push(
             key,
             AppliedDelta {
@@ -300,13 +322,12 @@ impl RunningTotals {
                 previous_sum,
             },
         );
-        if before == 0
-            && let Some(name) = self.zero_attribute
-            && point
-                .encoded
-                .attributes()
-                .any(|attribute| attribute.key == name)
-            && let Some(zero) = series.write_zero(point)
+        let has_time_for_zero = before == 0
+            || addition == Addition::Restart && series.sent.saturating_sub(before) >= 2 * STEP;
+        let has_attribute = |name: &str| point.encoded.attributes().any(|it| it.key == name);
+        if has_time_for_zero
+            && (rules.starts_with_zero || self.zero_attribute.is_some_and(has_attribute))
+            && let Some(zero) = series.start_at_zero(point)
         {
             return PointOutcome::AfterZero(zero, series.write(point, series.sent));
         }
@@ -388,20 +409,22 @@ impl SeriesTotal {
     }
 
     /// Returns the total that replaces an added point.
-    fn send(&mut self, point: ParsedPoint<'_>, hash: u64, now: u64) -> PointOutcome {
+    fn send(&mut self, point: ParsedPoint<'_>, rules: SendRules) -> PointOutcome {
         if self.known.len() == KNOWN {
             self.known.remove(0);
         }
-        self.known.push(hash);
+        self.known.push(rules.hash);
         let time = point.time;
         self.latest = self.latest.max(time);
         if time > self.sent || self.sent == 0 {
             self.sent = time;
+        } else if rules.is_followed {
+            return PointOutcome::Merged;
         } else {
             // The point is out of order, so its own timestamp cannot be used.
             let next = self.sent.saturating_add(STEP);
-            if next > now {
-                // No timestamp is left before `now`. The next total includes this delta.
+            if next > rules.time_max {
+                // No timestamp is left. The next total includes this delta.
                 return PointOutcome::Dropped("late");
             }
             self.sent = next;
@@ -472,12 +495,14 @@ impl SeriesTotal {
         }
     }
 
-    /// Encodes the zero that precedes the first point.
-    fn write_zero(&self, point: ParsedPoint<'_>) -> Option<Vec<u8>> {
+    /// Encodes the zero that precedes the first point. The total starts no later than that.
+    fn start_at_zero(&mut self, point: ParsedPoint<'_>) -> Option<Vec<u8>> {
         let time = point.time.checked_sub(STEP)?;
+        let nothing = self.total.since(&self.total).ok()?;
+        self.start = self.start.min(time);
         let zero = Self {
-            start: self.start.min(time),
-            ..Self::new(point, &self.total.since(&self.total).ok()?)
+            start: self.start,
+            ..Self::new(point, &nothing)
         };
         Some(zero.write(point, time))
     }

@@ -19,7 +19,7 @@ use crate::{dimension::Dimension, series::SeriesKey};
 static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
 
 /// The label that distinguishes instances writing to the same backend.
-pub const INSTANCE: &str = "collector.instance.id";
+pub const INSTANCE: &str = protos::INSTANCE_ATTRIBUTE;
 
 /// Labels with unique names. The first value for a name wins.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use test_support::wait_until;
 use tokio::net::TcpListener;
 
 use crate::configuration::{
-    collector::{TestCollector, gauge},
+    collector::{TestCollector, bare_resource, gauge},
     collector_settings::attributes,
 };
 
@@ -135,6 +135,46 @@ service: {pipelines: {metrics: {receivers: [otlp], exporters: [prometheus_remote
         ])
         .await;
     assert!(!lines.contains("target_info"), "{lines}");
+}
+
+#[tokio::test]
+async fn deltas_are_added_once_per_tenant_and_across_a_reload() {
+    let server = MockServer::start().await;
+    let yaml = "
+receivers: {otlp: {protocols: {http: {endpoint: '$OTLP', include_metadata: true}}}}
+exporters: {prometheus_remote_write: {endpoint: 'http://SERVER/write', send_metadata: false}}
+service: {pipelines: {metrics: {receivers: [otlp], exporters: [prometheus_remote_write]}}}";
+    let collector = server.start_gateway("otelcol", yaml).await;
+    // Without a start time, only the receiver's deduplication recognises a retry.
+    let send = async |tenant: &str, value: u64, second: u64| {
+        let point = json!({"asInt": value, "timeUnixNano": second * 1_000_000_000});
+        let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+        let resource = bare_resource(&[json!({"name": "orders", "sum": sum})]);
+        assert_eq!(collector.post(tenant, resource).await, 200);
+    };
+    send("a", 100, 1).await;
+    send("a", 100, 1).await;
+    send("b", 7, 1).await;
+    collector
+        .reload(|text| text.replace("send_metadata: false", "send_metadata: true"))
+        .await;
+    send("a", 1, 2).await;
+
+    let read_samples = || {
+        let lines = server.state.lock().lines.clone();
+        let samples = lines.iter().filter_map(|line| {
+            let sample = line.strip_prefix("orders_total,collector_instance_id=")?;
+            let (instance, value) = sample.split_once(' ')?;
+            Some((value.parse::<u64>().ok()?, instance.to_owned()))
+        });
+        let mut samples: Vec<_> = samples.collect();
+        samples.sort();
+        samples
+    };
+    assert!(wait_until(async || read_samples().len() >= 5).await);
+    let (values, instances): (Vec<_>, Vec<_>) = read_samples().into_iter().unzip();
+    assert_eq!(values, [0, 0, 7, 100, 101]);
+    assert!(instances.iter().all(|instance| *instance == instances[0]));
 }
 
 #[tokio::test]

@@ -150,6 +150,7 @@ KNOWN = {
     "^metadata of ": "Alloy sends no descriptions of families",
     "^visible .*broken_": "Alloy writes what stands before the fault of a malformed answer, though `up` is 0",
     "^samples of .*scrape_.*broken": "Corten stops reading where an answer fails, so its counts end there",
+    '__name__="changes_total"': "Alloy drops deltas",
     "^exemplars of .*shop/": "Alloy leaves out the filtered attributes of exemplars",
 }
 

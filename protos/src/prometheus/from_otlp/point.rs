@@ -13,7 +13,11 @@ const USUAL_BUCKETS: usize = 16;
 
 impl Converter {
     /// Encodes the labels that all series of a point have.
-    fn label_point<'a>(&mut self, request: &ResourceContext<'a, '_>, point: DataPoint<'a>) {
+    pub(super) fn label_point<'a>(
+        &mut self,
+        request: &ResourceContext<'a, '_>,
+        point: DataPoint<'a>,
+    ) {
         let bound_name = match point.kind() {
             Kind::Summary => "quantile",
             _ => "le",

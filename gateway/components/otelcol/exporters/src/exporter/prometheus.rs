@@ -1,8 +1,9 @@
 //! Converts OpenTelemetry metrics to Prometheus series and forwards them to `prometheus.*`
 //! components.
 //!
-//! Samples are not tracked between requests, so out-of-order samples are forwarded too. The backend
-//! decides whether to accept them.
+//! The deltas of monotonic sums and histograms are added up, in series that have the label
+//! `collector_instance_id`. Other samples are not tracked between requests, so they are forwarded
+//! even if they are out of order. The backend decides whether to accept them.
 //!
 //! ```alloy
 //! otelcol.exporter.prometheus "default" {
@@ -18,13 +19,14 @@
 
 mod cache;
 mod time_order;
+mod totals;
 
 use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload, Refusal,
-        RefusalKind, StagedWrites, Tenant, WorkingMemory,
+        Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, RefusalKind,
+        StagedWrites, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError, Fanout, InputSignals, UnsupportedSignal},
 };
@@ -33,7 +35,9 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     BufferCharge,
-    prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options},
+    prometheus::from_otlp::{
+        Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options, OutputLimitError,
+    },
 };
 use support::{
     ArgumentError, clock, component_metrics,
@@ -41,7 +45,10 @@ use support::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::cache::{CacheTransaction, SeriesCache};
+use self::{
+    cache::{CacheTransaction, SeriesCache},
+    totals::{AddedDeltas, DeltaTotals},
+};
 use super::{
     prometheus_pull::names::{RemoteWriteNames, TranslationStrategy},
     resource_labels::ResourceLabelsBlock,
@@ -161,6 +168,7 @@ pub struct Component {
     /// Idle converters, pooled to reuse their buffers.
     converters: Mutex<Vec<Converter>>,
     cache: SeriesCache,
+    totals: Arc<DeltaTotals>,
     gc_frequency: Duration,
     forwarded: Counter,
     ctx: ComponentContext,
@@ -189,6 +197,7 @@ impl graph::Component for Component {
                 arguments.start_timestamp_zero_ingestion,
                 clock::milliseconds(),
             ),
+            totals: DeltaTotals::for_component(&ctx),
             gc_frequency: arguments.gc_frequency,
             forwarded: component_metrics::forwarded(&ctx),
             ctx,
@@ -206,12 +215,15 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                () = tokio::time::sleep(self.gc_frequency) => {}
+        let clean_cache = async {
+            loop {
+                tokio::time::sleep(self.gc_frequency).await;
+                self.cache.forget();
             }
-            self.cache.forget();
+        };
+        tokio::select! {
+            () = self.totals.sweep(stop) => Ok(()),
+            never = clean_cache => never,
         }
     }
 }
@@ -226,8 +238,16 @@ impl Component {
     async fn convert_batch(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let tenant = batch.context.tenant.clone();
         let signal = batch.signal();
-        let mut memory = self.ctx.working_memory(&batch);
-        let (converted, transaction) = self.convert(batch.payload.otlp()?, &tenant, &mut memory)?;
+        // Most requests have no deltas, and the conversion finds that out at no extra cost.
+        let mut conversion = self.convert(&batch)?;
+        let deltas = conversion.0.dropped.delta;
+        let mut added = None;
+        if deltas > 0 {
+            drop(conversion);
+            added = Some(self.add_deltas(&mut batch, deltas)?);
+            conversion = self.convert(&batch)?;
+        }
+        let (converted, transaction, memory) = conversion;
         let Converted {
             body,
             written,
@@ -242,6 +262,9 @@ impl Component {
             self.outputs.consume(batch).await?
         };
         transaction.commit();
+        if let Some(added) = added {
+            added.stage(&self.ctx, &tenant, &mut staged);
+        }
         staged.effects.add(&self.forwarded, written.items());
 
         let Dropped {
@@ -253,7 +276,8 @@ impl Component {
             (
                 "delta_temporality",
                 delta,
-                "Prometheus does not support delta temporality; export cumulative temporality",
+                "Prometheus does not support deltas of a non-monotonic sum, or an unspecified \
+                 temporality; export cumulative temporality",
             ),
             (
                 "histogram",
@@ -270,32 +294,49 @@ impl Component {
         Ok(staged)
     }
 
+    /// Replaces the monotonic deltas of a batch with totals.
+    fn add_deltas(&self, batch: &mut Batch, deltas: u64) -> Result<AddedDeltas, Refusal> {
+        let body = batch.payload.otlp_body()?;
+        let mut memory = self.ctx.working_memory(batch);
+        memory.reserve(DeltaTotals::estimate_memory(&body, deltas))?;
+
+        let mut converter = self.take_converter(output_limit_max(&memory));
+        let series = converter.find_delta_series(&body, self.options);
+        self.converters.lock().push(converter);
+        let series = series.map_err(too_large)?;
+        self.totals
+            .add(&self.ctx, batch, (&body[..], &series), memory)
+    }
+
+    fn take_converter(&self, output_limit: usize) -> Converter {
+        let idle = self.converters.lock().pop();
+        let mut converter = idle.unwrap_or_else(|| match &self.names {
+            Some(names) => Converter::like_collector(names.clone()),
+            None => Converter::new(),
+        });
+        converter.set_output_limit(output_limit);
+        converter
+    }
+
     /// Converts a request to series. Their size is only known afterwards, so the conversion is
     /// repeated with more memory each time it reaches its limit.
     fn convert(
         &self,
-        otlp: &OtlpPayload,
-        tenant: &Tenant,
-        memory: &mut WorkingMemory,
-    ) -> Result<(Converted, CacheTransaction<'_>), Refusal> {
-        let bytes = otlp
-            .bytes()
-            .map_err(|error| Refusal::malformed(error.to_string()))?;
+        batch: &Batch,
+    ) -> Result<(Converted, CacheTransaction<'_>, WorkingMemory), Refusal> {
+        let bytes = batch.payload.otlp()?.bytes();
+        let bytes = bytes.map_err(|error| Refusal::malformed(error.to_string()))?;
+        let mut memory = self.ctx.working_memory(batch);
         let mut limit = (USUAL_GROWTH * bytes.len()).min(FIRST_OUTPUT_BYTES_MAX);
         let mut charge = BufferCharge::default();
-        let limit_max = (memory.bytes_max() / BufferCharge::FACTOR).min(OUTPUT_BYTES_MAX);
+        let limit_max = output_limit_max(&memory);
 
         loop {
             limit = limit.clamp(1, limit_max.max(1));
-            charge.cover(limit, memory);
+            charge.cover(limit, &mut memory);
             memory.check()?;
-            let mut transaction = self.cache.begin(tenant);
-            let idle = self.converters.lock().pop();
-            let mut converter = idle.unwrap_or_else(|| match &self.names {
-                Some(names) => Converter::like_collector(names.clone()),
-                None => Converter::new(),
-            });
-            converter.set_output_limit(limit);
+            let mut transaction = self.cache.begin(&batch.context.tenant);
+            let mut converter = self.take_converter(limit);
             let now = clock::milliseconds();
             let converted = converter.convert(&bytes, self.options, now, &mut transaction);
             let may_be_out_of_order = converter.may_be_out_of_order();
@@ -305,18 +346,24 @@ impl Component {
                     if may_be_out_of_order {
                         converted.body = time_order::sorted_by_time(converted.body);
                     }
-                    return Ok((converted, transaction));
+                    return Ok((converted, transaction, memory));
                 }
                 Err(_) if limit < limit_max => limit *= 2,
-                Err(too_large) => {
-                    return Err(Refusal {
-                        kind: RefusalKind::TooLarge,
-                        reason: "too_large",
-                        cause: None,
-                        message: too_large.to_string().into(),
-                    });
-                }
+                Err(error) => return Err(too_large(error)),
             }
         }
+    }
+}
+
+fn output_limit_max(memory: &WorkingMemory) -> usize {
+    (memory.bytes_max() / BufferCharge::FACTOR).min(OUTPUT_BYTES_MAX)
+}
+
+fn too_large(error: OutputLimitError) -> Refusal {
+    Refusal {
+        kind: RefusalKind::TooLarge,
+        reason: "too_large",
+        cause: None,
+        message: error.to_string().into(),
     }
 }
