@@ -199,8 +199,11 @@ impl Component {
         let arguments = self.arguments.clone();
         let memory = self.ctx.working_memory(&batch);
         let owner = tenant.clone();
+        let source_hash = batch.context.source_hash;
         let translated = offload(body.len(), move || {
-            arguments.translation.translate(&body, &owner, memory)
+            arguments
+                .translation
+                .translate(&body, &owner, source_hash, memory)
         });
         let translated = translated
             .await

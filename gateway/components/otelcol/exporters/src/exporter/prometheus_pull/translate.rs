@@ -107,11 +107,12 @@ impl TranslationSettings {
         }
     }
 
-    /// Translates a validated request.
+    /// Translates a validated request. Equal deltas are a retry only if `source_hash` is equal too.
     pub(super) fn translate(
         &self,
         body: &[u8],
         tenant: &Tenant,
+        source_hash: u64,
         memory: WorkingMemory,
     ) -> Result<TranslatedRequest, Refusal> {
         let mut request = TranslatedRequest {
@@ -125,7 +126,7 @@ impl TranslationSettings {
         for resource in resources(body) {
             let before = request.updates.len();
             let identity = self.identity(resource, tenant.bare_name());
-            let source = hash_attributes(resource);
+            let source = hash_attributes(resource) ^ source_hash;
             let resource_labels = self.resource_labels(resource, &identity);
             for scope in resource.scopes() {
                 let shared = resource_labels

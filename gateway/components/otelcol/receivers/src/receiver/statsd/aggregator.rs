@@ -1,6 +1,6 @@
 //! Aggregates the lines of one interval.
 
-use std::{collections::HashMap, mem, net::SocketAddr};
+use std::{collections::HashMap, hash::BuildHasher, mem, net::SocketAddr};
 
 use decoders::statsd::receiver::{LineError, StatsdSample, StatsdSeries, StatsdType, parse_line};
 use engine::batch::{OtlpPayload, Payload};
@@ -130,10 +130,18 @@ impl StatsdAggregator {
         let now = clock::nanoseconds();
         let mut metrics = Vec::new();
         let mut items = 0;
-        for ((_, series), values) in mem::take(&mut self.series) {
+        let all = mem::take(&mut self.series);
+        let hasher = all.hasher().clone();
+        let mut clients = HashMap::<u64, u64>::new();
+        for ((_, series), values) in all {
+            // Equal deltas of two clients would be taken for a retry, so their start times differ.
+            let earlier_clients = clients.entry(hasher.hash_one(&series)).or_default();
+            let start = self.interval_start + *earlier_clients;
+            *earlier_clients += 1;
+
             items += values.points.len().max(1) as u64;
             metrics.push(Metric {
-                data: self.encode_series(&series, values, now),
+                data: self.encode_series(&series, values, (start, now)),
                 name: series.name,
                 ..Metric::default()
             });
@@ -157,14 +165,19 @@ impl StatsdAggregator {
         (Payload::Otlp(payload), mem::take(&mut self.drops))
     }
 
-    fn encode_series(&self, series: &StatsdSeries, values: SeriesValues, now: u64) -> Option<Data> {
+    fn encode_series(
+        &self,
+        series: &StatsdSeries,
+        values: SeriesValues,
+        (start, now): (u64, u64),
+    ) -> Option<Data> {
         let base = NumberDataPoint {
             attributes: series
                 .tags
                 .iter()
                 .map(|(key, value)| string_attribute(key.as_str(), value.as_str()))
                 .collect(),
-            start_time_unix_nano: self.interval_start,
+            start_time_unix_nano: start,
             time_unix_nano: now,
             ..NumberDataPoint::default()
         };
@@ -191,7 +204,7 @@ impl StatsdAggregator {
                 } else {
                     Value::AsDouble(value)
                 }),
-                start_time_unix_nano: if is_counter { self.interval_start } else { 0 },
+                start_time_unix_nano: if is_counter { start } else { 0 },
                 time_unix_nano: time.unwrap_or(now),
                 ..base.clone()
             })
@@ -238,5 +251,33 @@ impl SeriesValues {
             ObserverType::Histogram => sample.rate.recip().trunc(),
         };
         *self.weights.entry(sample.value.to_bits()).or_default() += weight;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protos::{RunningTotals, resources};
+    use support::testing::decode;
+
+    use super::*;
+
+    #[test]
+    fn equal_counts_of_two_clients_are_both_added() {
+        let arguments: Arguments = decode("output { }").unwrap();
+        let mut aggregator = StatsdAggregator::new(&arguments, StateCharge::default()).unwrap();
+        aggregator.interval_start = 1;
+        for port in [1, 2] {
+            let client = SocketAddr::from(([127, 0, 0, 1], port));
+            assert!(aggregator.add_line("hits:3|c", Some(client)).is_ok());
+        }
+
+        let body = aggregator.take_metrics().0.otlp_body().unwrap();
+        let (totals, _) = RunningTotals::default().convert(&body, usize::MAX, u64::MAX);
+        let totals = totals.body.unwrap();
+        let scopes = resources(&totals).flat_map(|resource| resource.scopes());
+        let metrics = scopes.flat_map(|scope| scope.entries());
+        let points = metrics.flat_map(|metric| protos::Metric::new(metric).points());
+        let values: Vec<_> = points.filter_map(|point| point.number()).collect();
+        assert_eq!(values, [3.0, 6.0]);
     }
 }
