@@ -110,7 +110,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "otelcol.connector.servicegraph",
-        "counters start with a zero sample, and a span that ends before it starts has the duration 0",
+        "10,000 spans can wait ten seconds for their pair by default, counters start with a zero \
+         sample, and a span that ends before it starts has the duration 0",
     ),
     ("otelcol.connector.signaltometrics", SCOPE_NAME),
     (

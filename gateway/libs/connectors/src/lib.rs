@@ -65,6 +65,11 @@ pub trait SpanAggregator: Send + 'static {
     /// the input changes its revision.
     fn select_revision(&mut self, _revision: u64, _now: u64) {}
 
+    /// Whether an unpaired span was dropped for lack of space since the last call.
+    fn take_overflow(&mut self) -> bool {
+        false
+    }
+
     /// Whether spans of a revision are not counted yet.
     fn holds_spans_of(&self, _revision: u64) -> bool {
         false

@@ -76,6 +76,7 @@ pub struct ServiceGraph {
     /// Edges that ended while another revision than theirs was selected.
     ended: Vec<ServiceEdge>,
     grace: Duration,
+    has_overflowed: bool,
     requests: SeriesTable<u64>,
     failed: SeriesTable<u64>,
     dropped: SeriesTable<u64>,
@@ -99,6 +100,7 @@ impl SpanAggregator for ServiceGraph {
             number: 0,
             ended: Vec::new(),
             grace: Duration::ZERO,
+            has_overflowed: false,
             requests: SeriesTable::default(),
             failed: SeriesTable::default(),
             dropped: SeriesTable::default(),
@@ -208,6 +210,10 @@ impl SpanAggregator for ServiceGraph {
                 self.end(edge, now);
             }
         }
+    }
+
+    fn take_overflow(&mut self) -> bool {
+        std::mem::take(&mut self.has_overflowed)
     }
 
     fn holds_spans_of(&self, revision: u64) -> bool {
@@ -323,6 +329,7 @@ impl ServiceGraph {
                 self.dropped
                     .series(&labels, labels.key(&mut Vec::new()), budget, now, || 0);
             dropped.value += 1;
+            self.has_overflowed = true;
             return;
         }
         if edge.number == 0 {

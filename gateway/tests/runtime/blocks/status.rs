@@ -315,6 +315,33 @@ async fn mistakes_of_clients_are_shown_with_their_reason() {
 }
 
 #[tokio::test]
+async fn full_store_of_a_service_graph_is_shown() {
+    let directory = tempfile::tempdir().unwrap();
+    let http = free_address().to_string();
+    let configuration = format!(
+        r#"otelcol.receiver.otlp "in" {{
+            http {{ endpoint = "{http}" }}
+            output {{ traces = [otelcol.connector.servicegraph.a.input] }}
+        }}
+        otelcol.connector.servicegraph "a" {{
+            store {{ max_items = 1 }}
+            output {{ metrics = [otelcol.exporter.debug.a.input] }}
+        }}
+        otelcol.exporter.debug "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+
+    let calls = r#"{"resourceSpans":[{
+        "resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]},
+        "scopeSpans":[{"spans":[
+            {"traceId":"11111111111111111111111111111111","spanId":"1111111111111111","kind":3},
+            {"traceId":"11111111111111111111111111111111","spanId":"2222222222222222","kind":3}
+        ]}]}]}"#;
+    assert_eq!(post(&http, "/v1/traces", calls).await, 200);
+    expect_status(&gateway, 0, &["the store is full; raise max_items"]).await;
+}
+
+#[tokio::test]
 async fn loop_is_refused_but_another_pipeline_of_the_node_is_not() {
     let directory = tempfile::tempdir().unwrap();
     let own = free_address().to_string();

@@ -237,8 +237,8 @@ const SERVICEGRAPH: &[FieldMapping] = &[
     block(
         "store",
         &[
-            number("max_items").default("1000"),
-            duration("ttl").default("2s"),
+            number("max_items").default("10000"),
+            duration("ttl").default("10s"),
         ],
     ),
     duration("cache_loop").default("1m"),

@@ -257,6 +257,13 @@ impl<A: SpanAggregator> StatefulProcessor for SpanCounter<A> {
             });
             counts.aggregate.ingest(&record.body, now);
             counts.counted = entry.position;
+            if counts.aggregate.take_overflow() {
+                self.ctx.states().bad_input(
+                    "store_full",
+                    "dropping unpaired spans because the store is full; raise max_items or \
+                     --memory.limit",
+                );
+            }
         }
 
         counts.unflushed.push(entry.position);

@@ -92,20 +92,22 @@ pub struct Arguments {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StoreBlock {
-    /// Maximum number of unpaired spans. Further spans are dropped and counted in
-    /// `traces_service_graph_dropped_spans_total`.
-    #[attr(default = 1000)]
+    /// Maximum number of unpaired spans. Further spans are dropped, counted in
+    /// `traces_service_graph_dropped_spans_total`, and reported by `corten status`. Alloy's default is
+    /// 1000.
+    #[attr(default = 10000)]
     max_items: u64,
-    /// How long a span waits for its pair.
-    #[attr(default = "2s")]
+    /// How long a span waits for its pair. It must exceed the export interval of the SDKs, which is
+    /// five seconds by default. Alloy's default is two seconds.
+    #[attr(default = "10s")]
     ttl: Duration,
 }
 
 impl Default for StoreBlock {
     fn default() -> Self {
         Self {
-            max_items: 1000,
-            ttl: Duration::from_secs(2),
+            max_items: 10_000,
+            ttl: Duration::from_secs(10),
         }
     }
 }
@@ -181,9 +183,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_store_block_has_default_values() {
+    fn default_store_is_that_of_tempo() {
         let arguments: Arguments = decode("store { }\noutput { }").unwrap();
         assert_eq!(arguments.store, StoreBlock::default());
+        let StoreBlock { max_items, ttl } = arguments.store;
+        assert_eq!((max_items, ttl), (10_000, Duration::from_secs(10)));
     }
 
     #[test]
