@@ -229,9 +229,24 @@ pub(crate) struct GeneratedComponents {
     scrapes: Vec<GeneratedBlock>,
     /// Whether the scrapes must forward metric metadata.
     forwards_metadata: bool,
+    /// Arguments that all scrapes get.
+    scrape_arguments: BlockBody,
 }
 
+/// The settings of the Collector's `prometheus` receiver that apply to all of its jobs.
+pub(crate) const RECEIVER_SCHEDULE: &[FieldMapping] = &[
+    duration("initial_scrape_offset"),
+    boolean("scrape_on_shutdown"),
+];
+
 impl GeneratedComponents {
+    pub(crate) fn with_scrape_arguments(scrape_arguments: BlockBody) -> Self {
+        Self {
+            scrape_arguments,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn into_blocks(self) -> Vec<GeneratedBlock> {
         let parts = [self.discoveries, self.rules, self.scrapes];
         parts.into_iter().flatten().collect()
@@ -356,6 +371,7 @@ pub(crate) fn add_job(
         scrape.set("honor_metadata", "true");
     }
     scrape.append(converter.convert(JOB, job));
+    scrape.append(parts.scrape_arguments.clone());
     parts
         .scrapes
         .push(GeneratedBlock::new("prometheus.scrape", label, scrape));

@@ -308,3 +308,28 @@ service: {pipelines: {metrics: {receivers: [prometheus], exporters: [prometheus_
     server.serve("/scrape_configs", "application/json", "{}");
     server.expect(&["up,job=monitor/shop,pod=cart NaN"]).await;
 }
+
+#[tokio::test]
+async fn last_scrape_happens_at_shutdown_and_not_at_a_reload() {
+    let server = MockServer::start().await;
+    server.serve("/metrics", "text/plain", "orders 3\n");
+    let yaml = "
+receivers:
+  prometheus:
+    initial_scrape_offset: 1h
+    scrape_on_shutdown: true
+    config:
+      scrape_configs:
+        - {job_name: removed, scrape_interval: 1s, static_configs: [{targets: ['SERVER']}]}
+        - {job_name: shop, scrape_interval: 10s, static_configs: [{targets: ['SERVER']}]}
+exporters: {prometheus_remote_write: {endpoint: 'http://SERVER/write', disable_scope_info: true}}
+service: {pipelines: {metrics: {receivers: [prometheus], exporters: [prometheus_remote_write]}}}";
+    let collector = server.start_gateway("otelcol", yaml).await;
+    collector
+        .reload(|text| text.replace("- {job_name: removed", "# {"))
+        .await;
+    collector.gateway.end().await.unwrap();
+
+    let lines = server.expect(&["orders,job=shop 3"]).await;
+    assert_eq!(lines.matches("orders").count(), 1, "{lines}");
+}

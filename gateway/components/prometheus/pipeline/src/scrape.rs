@@ -108,6 +108,10 @@ pub struct Arguments {
     /// Uses timestamps exposed by the target instead of the scrape time.
     #[attr(default = true)]
     pub honor_timestamps: bool,
+    /// Additional delay before the first scrape of a new target, so that it has time to start. Specific
+    /// to Corten.
+    #[attr(default = "0s")]
+    pub initial_scrape_offset: Duration,
     /// Value of the `job` label for targets that have none. Defaults to the component ID.
     #[attr(default)]
     pub job_name: String,
@@ -169,6 +173,10 @@ pub struct Arguments {
     /// Scrapes native histograms, which requires the protobuf format.
     #[attr(default = false)]
     pub scrape_native_histograms: bool,
+    /// Scrapes every target once more when Corten shuts down, unless another cluster node takes it over.
+    /// That can delay the shutdown by `scrape_timeout`. Specific to Corten.
+    #[attr(default = false)]
+    pub scrape_on_shutdown: bool,
     /// Formats to negotiate with targets, in order of preference.
     #[attr(default = ["OpenMetricsText1.0.0", "OpenMetricsText0.0.1", "PrometheusText1.0.0", "PrometheusText0.0.4"])]
     pub scrape_protocols: Vec<ScrapeProtocol>,
@@ -204,6 +212,7 @@ impl Default for Arguments {
             honor_labels: false,
             honor_metadata: false,
             honor_timestamps: true,
+            initial_scrape_offset: Duration::ZERO,
             job_name: String::new(),
             label_limit: 0,
             label_name_length_limit: 0,
@@ -222,6 +231,7 @@ impl Default for Arguments {
             scrape_fallback_protocol: ScrapeProtocol::Text0,
             scrape_interval: Duration::from_secs(60),
             scrape_native_histograms: false,
+            scrape_on_shutdown: false,
             scrape_protocols: ScrapeProtocol::DEFAULT.to_vec(),
             scrape_timeout: Duration::from_secs(10),
             start_timestamp_zero_ingestion: false,

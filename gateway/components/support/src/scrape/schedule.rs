@@ -43,6 +43,16 @@ pub trait Scraper: Send + Sync + 'static {
         left: Option<Self::Memory>,
     ) -> (Self::Memory, Option<Self::Memory>);
 
+    /// How much longer a new target waits for its first scrape.
+    fn initial_offset(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Whether each target is scraped once more when the process shuts down.
+    fn scrapes_on_shutdown(&self) -> bool {
+        false
+    }
+
     /// Scrapes a target. `time` is in Unix milliseconds. The future is dropped when the component
     /// stops or the target is removed.
     fn scrape(
@@ -442,6 +452,13 @@ impl<W: Scraper> ScrapeLoops<W> {
             target, work, key, ..
         } = self.wanted.get(&hash)?;
         let previous = self.pool.with(|memories| memories.remove(&hash));
+        // A delay would leave a gap in the series of a target that was being scraped.
+        let is_new = previous.is_none() && !self.pool.catch_up_candidates.lock().contains(&hash);
+        let delay = if is_new {
+            work.initial_offset()
+        } else {
+            Duration::ZERO
+        };
         let (memory, gone) = work.begin(target, previous);
         let (work_sender, latest_work) = watch::channel(work.clone());
         let scrape_loop = ScrapeLoop {
@@ -480,7 +497,7 @@ impl<W: Scraper> ScrapeLoops<W> {
             }
         };
         // An overdue scrape must not overtake the staleness markers of the previous state.
-        let mut schedule = scrape_loop.schedule(schedule.filter(|_| gone.is_none()));
+        let mut schedule = scrape_loop.schedule(schedule.filter(|_| gone.is_none()), delay);
         self.tasks.spawn(async move {
             let result = catch_panic(scrape_loop.follow(
                 memory,

@@ -60,7 +60,8 @@ pub(super) fn build_scrape_jobs(
     let config = source.settings.get("config").unwrap_or(&no_config);
     converter.convert(CONFIG, config);
     let receiver = format!("otelcol.receiver.prometheus.{}.receiver", source.label);
-    let mut parts = GeneratedComponents::default();
+    let schedule = converter.part(prometheus::RECEIVER_SCHEDULE, source.settings);
+    let mut parts = GeneratedComponents::with_scrape_arguments(schedule.clone());
     for job in config
         .get("scrape_configs")
         .map(YamlNode::elements)
@@ -87,6 +88,7 @@ pub(super) fn build_scrape_jobs(
                 converter.variables.expression(&yaml::write(global)),
             );
         }
+        allocator.append(schedule);
         allocator.append(converter.convert(ALLOCATOR, settings));
         blocks.push(GeneratedBlock::new(
             "prometheus.operator.target_allocator",

@@ -16,7 +16,7 @@ use crate::{
     prometheus::otlp_output,
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration,
-        elsewhere, group, ignored, inexact, moved, number, section, text, unsupported,
+        elsewhere, group, ignored, moved, number, section, text, unsupported,
     },
     yaml::YamlNode,
 };
@@ -95,8 +95,8 @@ pub(super) const ALL: &[CollectorComponent] = &[
                     "discovery_reload_on_startup",
                     "targets are always discovered at startup",
                 ),
-                inexact("initial_scrape_offset", "the first scrape is not delayed"),
-                inexact("scrape_on_shutdown", "there is no final scrape"),
+                elsewhere("initial_scrape_offset"),
+                elsewhere("scrape_on_shutdown"),
                 unsupported("use_start_time_metric", "add a `metricstarttime` processor"),
             ],
             METRICS,

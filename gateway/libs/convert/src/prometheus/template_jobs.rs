@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use super::{GLOBALS, JOB, otlp_output, target_labels::preset_rules, with_global_defaults};
+use super::{
+    GLOBALS, JOB, RECEIVER_SCHEDULE, otlp_output, target_labels::preset_rules, with_global_defaults,
+};
 use crate::{
     body::{BlockBody, list},
     discovery::static_targets,
@@ -16,6 +18,8 @@ const OUTPUT: &[FieldMapping] = &[otlp_output::EXTERNAL_LABELS, also(otlp_output
 
 const RECEIVER: &[FieldMapping] = &[
     also(OUTPUT),
+    elsewhere("initial_scrape_offset"),
+    elsewhere("scrape_on_shutdown"),
     group(
         "config",
         &[group("global", GLOBALS), elsewhere("scrape_configs")],
@@ -58,8 +62,10 @@ pub(crate) fn convert_receiver(converter: &mut Converter, receiver: &YamlNode) -
     }
 
     let mut blocks = converter.part(OUTPUT, receiver);
+    let schedule = converter.part(RECEIVER_SCHEDULE, receiver);
     for job in jobs {
-        blocks.append(convert_job(converter, &with_global_defaults(&config, job)));
+        let job = with_global_defaults(&config, job);
+        blocks.append(convert_job(converter, &job, schedule.clone()));
     }
     blocks
 }
@@ -103,7 +109,7 @@ pub(crate) fn convert_simple_receiver(
         job.overlay_at(&["tls_config"], tls);
         job.set_default("scheme", "https");
     }
-    arguments.append(convert_job(converter, &job));
+    arguments.append(convert_job(converter, &job, BlockBody::default()));
     arguments
 }
 
@@ -122,9 +128,10 @@ pub(crate) fn reject_discovery(converter: &mut Converter, job: &YamlNode) {
     }
 }
 
-fn convert_job(converter: &mut Converter, job: &YamlNode) -> BlockBody {
+fn convert_job(converter: &mut Converter, job: &YamlNode, schedule: BlockBody) -> BlockBody {
     reject_discovery(converter, job);
     let mut scrape = converter.convert(JOB, job);
+    scrape.append(schedule);
     scrape.set("targets", list(&static_targets(converter, job, None)));
     scrape.set("forward_to", "[]");
 

@@ -77,12 +77,18 @@ pub struct Arguments {
     /// Defaults for the jobs: the content of Prometheus's `global` section, in YAML.
     #[attr(default)]
     global_config: String,
+    /// Additional delay before the first scrape of a new target.
+    #[attr(default = "0s")]
+    initial_scrape_offset: Duration,
     /// How often to refresh the jobs.
     #[attr(default = "30s")]
     interval: Duration,
     /// How often to refresh the targets of each job.
     #[attr(default = "30s")]
     refresh_interval: Duration,
+    /// Whether to scrape every target once more when Corten shuts down.
+    #[attr(default = false)]
+    scrape_on_shutdown: bool,
     /// Timeout for reading the jobs.
     #[attr(default = "30s")]
     timeout: Duration,

@@ -85,6 +85,8 @@ pub struct JobContext {
     exchange: ScrapeClient,
     settings: CollectorSettings,
     extra: bool,
+    initial_offset: Duration,
+    scrapes_on_shutdown: bool,
     is_sharded: bool,
     output: ScrapeOutput,
     ctx: ComponentContext,
@@ -147,6 +149,8 @@ impl JobContext {
                 families: Arc::default(),
             },
             extra: arguments.extra_metrics,
+            initial_offset: arguments.initial_scrape_offset,
+            scrapes_on_shutdown: arguments.scrape_on_shutdown,
             is_sharded: arguments.clustering.as_ref().is_some_and(|it| it.enabled),
             output: ScrapeOutput::new(ctx, fanout(&arguments.forward_to).for_component(ctx)),
             ctx: ctx.clone(),
@@ -274,6 +278,14 @@ impl Scraper for JobContext {
                 (collector, other)
             }
         }
+    }
+
+    fn initial_offset(&self) -> Duration {
+        self.initial_offset
+    }
+
+    fn scrapes_on_shutdown(&self) -> bool {
+        self.scrapes_on_shutdown
     }
 
     async fn scrape(

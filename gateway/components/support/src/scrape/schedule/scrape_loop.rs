@@ -66,14 +66,19 @@ pub(super) struct ScrapeLoop<W: Scraper> {
 }
 
 impl<W: Scraper> ScrapeLoop<W> {
-    /// Continues the previous loop's schedule if it has the same interval, or else starts one.
-    pub(super) fn schedule(&self, previous: Option<TargetSchedule>) -> TargetSchedule {
+    /// Continues the previous loop's schedule if it has the same interval, or else starts one that
+    /// skips the scrapes within `delay`.
+    pub(super) fn schedule(
+        &self,
+        previous: Option<TargetSchedule>,
+        delay: Duration,
+    ) -> TargetSchedule {
         let ResolvedTarget { interval, url, .. } = &self.target;
         if let Some(previous) = previous.filter(|previous| previous.timer.period() == *interval) {
             return previous;
         }
 
-        let offset = self.offset();
+        let offset = self.offset(delay);
         let base = clock::milliseconds() + offset.as_millis() as i64;
         let mut timer = interval_at(Instant::now() + offset, *interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -109,7 +114,8 @@ impl<W: Scraper> ScrapeLoop<W> {
         let url = self.target.url.to_string();
         let mut keys_released = Some(Box::pin(keys_released));
         let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
-        let mut catch_up = CatchUp::plan(interval, self.offset()).filter(|_| has_moved_here);
+        let mut catch_up =
+            CatchUp::plan(interval, self.offset(Duration::ZERO)).filter(|_| has_moved_here);
 
         loop {
             let due = async {
@@ -126,7 +132,7 @@ impl<W: Scraper> ScrapeLoop<W> {
             };
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return memory,
+                () = stop.cancelled() => break,
                 () = released.cancelled() => {
                     // Pass any pending handover state on to the next owner.
                     self.work.inherit(self.hash, &mut memory).await;
@@ -152,7 +158,7 @@ impl<W: Scraper> ScrapeLoop<W> {
             let work = Box::pin(self.work.scrape(&self.target, &mut memory, time));
             let mut result = tokio::select! {
                 biased;
-                () = self.aborted.cancelled() => return memory,
+                () = self.aborted.cancelled() => break,
                 result = work => result,
             };
             let took = started.elapsed();
@@ -191,6 +197,31 @@ impl<W: Scraper> ScrapeLoop<W> {
             let bytes = Box::pin(output.forward(&self.target, self.key, &mut memory, stop)).await;
             self.load_meter.add(bytes);
         }
+
+        let is_shutdown = stop.is_cancelled() && self.ctx.services().shutdown().limits().is_some();
+        if is_shutdown && self.work.scrapes_on_shutdown() && !released.is_cancelled() {
+            Box::pin(self.scrape_on_shutdown(&mut memory, stop)).await;
+        }
+        memory
+    }
+
+    async fn scrape_on_shutdown(&self, memory: &mut W::Memory, stop: &CancellationToken) {
+        let Self {
+            work, target, key, ..
+        } = self;
+        // The timestamp of the previous scrape can be ahead by the tolerance.
+        sleep(Duration::from_millis(TOLERANCE_MILLISECONDS as u64 + 1)).await;
+
+        let started = Instant::now();
+        let mut result = work.scrape(target, memory, clock::milliseconds()).await;
+        if result.is_ok() {
+            let took = started.elapsed();
+            result = work.complete(target, *key, memory, took, stop).await;
+        }
+        if let Err(error) = result {
+            tracing::warn!(component = %self.ctx.id(), "failed to scrape {} at shutdown: {error}", target.url);
+        }
+        work.forward(target, *key, memory, stop).await;
     }
 
     /// Reports the target as down, and returns new state for the loop that replaces this one.
@@ -209,16 +240,16 @@ impl<W: Scraper> ScrapeLoop<W> {
         self.work.begin(&self.target, None).0
     }
 
-    /// Delay before the first scrape. A target's offset is stable across restarts, and differs
-    /// between nodes unless they form a cluster.
-    fn offset(&self) -> Duration {
+    /// Time until the first scrape after `delay`. A target's offset in the interval is stable across
+    /// restarts, and differs between nodes unless they form a cluster.
+    fn offset(&self, delay: Duration) -> Duration {
         let interval = self.target.interval.as_nanos().max(1);
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let phase = u128::from(self.offset_seed) % interval;
-        let wait = (interval - now.as_nanos() % interval + phase) % interval;
-        Duration::from_nanos(u64::try_from(wait).unwrap_or_default())
+        let wait = (interval - (now + delay).as_nanos() % interval + phase) % interval;
+        delay + Duration::from_nanos(u64::try_from(wait).unwrap_or_default())
     }
 }
 

@@ -13,6 +13,7 @@ type ScrapeEvents = watch::Sender<Vec<(&'static str, String, u32)>>;
 /// Takes a whole interval for each scrape, as if the target hung.
 struct SlowScraper {
     version: u32,
+    initial_offset: Duration,
     events: ScrapeEvents,
 }
 
@@ -28,6 +29,10 @@ impl Scraper for SlowScraper {
 
     fn begin(&self, target: &ResolvedTarget, _: Option<String>) -> (String, Option<String>) {
         (target.url.path().to_owned(), None)
+    }
+
+    fn initial_offset(&self) -> Duration {
+        self.initial_offset
     }
 
     async fn scrape(
@@ -71,7 +76,11 @@ impl TestScheduler {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("prometheus.scrape.test", services);
         let (events, mut first_event) = watch::channel(Vec::new());
-        let scraper = Arc::new(SlowScraper { version: 0, events });
+        let scraper = Arc::new(SlowScraper {
+            version: 0,
+            initial_offset: Duration::ZERO,
+            events,
+        });
         let (_, common) = watch::channel(scraper.clone());
         let (plans, planned) = watch::channel(Plan::new());
         tokio::spawn(async move {
@@ -92,6 +101,14 @@ impl TestScheduler {
         scheduler.set_targets(&[path]);
         first_event.changed().await.unwrap();
         scheduler
+    }
+
+    fn replace_scraper(&mut self, version: u32, initial_offset: Duration) {
+        self.scraper = Arc::new(SlowScraper {
+            version,
+            initial_offset,
+            events: self.scraper.events.clone(),
+        });
     }
 
     fn set_targets(&self, paths: &[&str]) {
@@ -142,8 +159,7 @@ async fn new_settings_apply_from_the_next_step_and_skip_no_scrape() {
     let mut scheduler = TestScheduler::start("/hung").await;
     sleep(INTERVAL / 10).await;
     for version in 1..=4 {
-        let events = scheduler.scraper.events.clone();
-        scheduler.scraper = Arc::new(SlowScraper { version, events });
+        scheduler.replace_scraper(version, Duration::ZERO);
         scheduler.set_targets(&["/hung"]);
         sleep(INTERVAL).await;
     }
@@ -157,4 +173,17 @@ async fn removed_target_ends_without_waiting_for_its_scrape() {
     scheduler.set_targets(&[]);
     sleep(INTERVAL / 10).await;
     assert_eq!(scheduler.versions("end", "/hung").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn initial_offset_delays_only_new_targets() {
+    let mut scheduler = TestScheduler::start("/old").await;
+    scheduler.replace_scraper(1, 10 * INTERVAL);
+    scheduler.set_targets(&["/old", "/new"]);
+
+    sleep(INTERVAL * 99 / 10).await;
+    assert_eq!(scheduler.versions("scrape", "/old").len(), 10);
+    assert!(scheduler.versions("scrape", "/new").is_empty());
+    sleep(INTERVAL * 12 / 10).await;
+    assert!(!scheduler.versions("scrape", "/new").is_empty());
 }

@@ -131,7 +131,9 @@ fn build_job(
     arguments: &Arguments,
 ) -> Result<ScrapeJob, ComponentError> {
     let text = convert::convert_allocated_job(settings, &arguments.global_config)?;
-    let JobBlock { scrape, rules } = decode_job(text)?;
+    let JobBlock { mut scrape, rules } = decode_job(text)?;
+    scrape.initial_scrape_offset = arguments.initial_scrape_offset;
+    scrape.scrape_on_shutdown = arguments.scrape_on_shutdown;
 
     let url = format!(
         "{}/jobs/{}/targets?collector_id={}",
