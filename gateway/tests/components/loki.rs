@@ -15,6 +15,7 @@ mod kafka;
 #[cfg(feature = "kafka")]
 mod kafka_log;
 mod kubernetes;
+mod limits;
 mod process;
 mod process_reload;
 mod pushed;

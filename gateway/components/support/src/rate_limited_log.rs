@@ -1,6 +1,6 @@
 //! Rate limits the logging of errors that can occur for every item.
 
-use std::{collections::HashMap, fmt, time::Duration};
+use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use engine::graph::{ComponentContext, StateList};
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub struct RateLimitedLog {
     logged: Mutex<HashMap<String, LastLogged>>,
     states: StateList,
+    component: Arc<str>,
 }
 
 #[derive(Debug)]
@@ -29,6 +30,7 @@ impl RateLimitedLog {
         Self {
             logged: Mutex::default(),
             states: ctx.states().clone(),
+            component: ctx.id().clone(),
         }
     }
 
@@ -61,12 +63,26 @@ impl RateLimitedLog {
         Some(1)
     }
 
-    /// Logs that a message was truncated at the limit set by `argument`.
-    pub fn cut_off(&self, component: &str, bytes_max: usize, argument: &str) {
-        self.warn(
-            component,
+    /// Logs and publishes that a limit has truncated, split or skipped data, so that `corten status`
+    /// shows it. `limit` identifies the limit within the component.
+    pub fn limit_reached(&self, limit: &str, message: impl fmt::Display) {
+        self.warn(&self.component, limit, message);
+    }
+
+    /// Reports that a message was truncated at the limit set by `argument`.
+    pub fn cut_off(&self, bytes_max: usize, argument: &str) {
+        self.limit_reached(
             "length",
             format_args!("message truncated to {bytes_max} bytes; see {argument}"),
+        );
+    }
+
+    /// Reports that a line was split at the limit set by `argument`, or else at a fixed one.
+    pub fn line_split(&self, bytes_max: usize, argument: Option<&str>) {
+        let advice = argument.map_or_else(String::new, |argument| format!("; see {argument}"));
+        self.limit_reached(
+            "length",
+            format_args!("an entry above {bytes_max} bytes was split into several{advice}"),
         );
     }
 }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use gocompat::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
-const LINE_BYTES_MAX: usize = 2 << 20;
+pub const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// Larger frames are invalid: Docker splits at 16 KiB.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -48,6 +48,8 @@ pub struct LogDecoder {
     found: VecDeque<DockerLine>,
     /// Number of chunks without a timestamp.
     pub invalid_chunks: u64,
+    /// Whether a line was split at [`LINE_BYTES_MAX`].
+    pub has_split: bool,
 }
 
 /// An incomplete line.
@@ -72,6 +74,7 @@ impl LogDecoder {
             open: [None, None],
             found: VecDeque::new(),
             invalid_chunks: 0,
+            has_split: false,
         }
     }
 
@@ -188,6 +191,7 @@ impl LogDecoder {
             self.end(stream);
         }
         if !ends && is_long {
+            self.has_split = true;
             self.open[stream as usize] = Some(PartialLine {
                 time,
                 text: Vec::new(),

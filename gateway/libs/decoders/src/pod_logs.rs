@@ -3,7 +3,7 @@
 use gocompat::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
-const LINE_BYTES_MAX: usize = 2 << 20;
+pub const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// Longer kubelet messages are truncated.
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -26,6 +26,8 @@ pub struct LineDecoder {
     cut: Option<u64>,
     /// Lines without a timestamp, which are error messages from the kubelet.
     pub messages: Vec<String>,
+    /// Whether a line was split at [`LINE_BYTES_MAX`].
+    pub has_split: bool,
 }
 
 impl LineDecoder {
@@ -97,6 +99,7 @@ impl LineDecoder {
             },
         };
         self.cut = is_cut.then_some(time);
+        self.has_split |= is_cut;
         let line = String::from_utf8_lossy(text).into_owned();
         Some(TimestampedLine { time, line })
     }

@@ -79,6 +79,8 @@ pub struct PipelineState {
     measured: (usize, usize),
     dropped: BTreeMap<&'static str, u64>,
     failures: Vec<OperatorError>,
+    /// The setting at which `recombine` or `container` last stopped joining an entry.
+    pub(crate) reached_limit: Option<&'static str>,
 }
 
 impl fmt::Debug for OperatorPipeline {
@@ -318,6 +320,11 @@ impl PipelineState {
     /// Removes and returns the errors since the last call.
     pub fn take_failures(&mut self) -> Vec<OperatorError> {
         std::mem::take(&mut self.failures)
+    }
+
+    /// Returns the setting at which an operator has stopped joining an entry since the last call.
+    pub fn take_reached_limit(&mut self) -> Option<&'static str> {
+        self.reached_limit.take()
     }
 
     /// Returns and resets the number of dropped entries by reason.

@@ -48,6 +48,8 @@ pub struct EntrySplitter {
     searched: usize,
     /// Whether the pending text may continue an entry that was truncated.
     is_truncated: bool,
+    /// Whether an entry has exceeded the maximum size.
+    has_cut: bool,
 }
 
 /// Number of trailing lines that are searched for a boundary after each new line.
@@ -137,6 +139,7 @@ impl EntrySplitter {
         if self.consumed == self.text.len() && self.ends.is_empty() {
             *self = Self {
                 is_truncated: self.is_truncated,
+                has_cut: self.has_cut,
                 ..Self::default()
             };
         }
@@ -178,6 +181,11 @@ impl EntrySplitter {
         pieces.extend(std::iter::from_fn(|| self.next(config, false)));
     }
 
+    /// Whether an entry was split or truncated at the maximum size since the last call.
+    pub fn take_cut(&mut self) -> bool {
+        std::mem::take(&mut self.has_cut)
+    }
+
     /// The number of the first line that is still buffered.
     #[must_use]
     pub fn first_line(&self) -> Option<u64> {
@@ -199,6 +207,7 @@ impl EntrySplitter {
                     return None;
                 }
                 _ => {
+                    self.has_cut = true;
                     let start = first.map_or(0, |((start, _), _)| start);
                     let end = pending.floor_char_boundary(start + split.bytes_max.max(4));
                     let entry_end = first.map_or(pending.len(), |(_, next)| next);

@@ -436,7 +436,7 @@ fn partial_container_lines_are_joined() {
 }
 
 #[test]
-fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
+fn partial_container_lines_are_joined_per_stream() {
     let cri = |stream: &str, tag: &str, text: &str| {
         format!("2026-01-07T10:00:00.5Z {stream} {tag} {text}")
     };
@@ -464,12 +464,12 @@ fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
     let (output, _) = state.ready(u64::MAX);
     let output = output.into_iter().map(|entry| entry.body);
 
+    let joined = long + "end\n";
     let expected = [
         "other",
         "one line",
-        long.as_str(),
         "short, and without an end",
-        "end\n",
+        joined.as_str(),
     ];
     assert_eq!(output.collect::<Vec<_>>(), expected);
 }

@@ -138,19 +138,35 @@ async fn journald_resumes_at_its_cursor() {
         .start_collector("journald: {units: [ssh]}", &["logs"])
         .await;
     bench.expect(&["entry 1", r#""timeUnixNano":"7000""#]).await;
+    let flags = fs::read_to_string(bench.path("flags")).unwrap();
+    assert!(
+        flags.contains("--all"),
+        "long messages would be null: {flags}"
+    );
+
+    let mut log = fs::OpenOptions::new()
+        .append(true)
+        .open(bench.path("a.log"))
+        .unwrap();
+    write!(log, "{}\n{}", "x".repeat(10 << 20), format_entry(3)).unwrap();
+    bench.expect(&["entry 3"]).await;
+    gateway
+        .until("/api/v0/status", "dropped a journal entry above")
+        .await
+        .unwrap();
     gateway.end().await.unwrap();
 
-    fs::write(bench.path("a.log"), format_entry(1) + &format_entry(2)).unwrap();
+    fs::write(bench.path("a.log"), format_entry(3) + &format_entry(4)).unwrap();
     let _gateway = bench
-        .start_collector("journald: {units: [ssh]}", &["logs"])
+        .start_collector("journald: {units: [ssh], all: false}", &["logs"])
         .await;
     assert_eq!(
-        bench.expect(&["entry 2"]).await.matches("entry 1").count(),
+        bench.expect(&["entry 4"]).await.matches("entry 3").count(),
         1
     );
     let flags = fs::read_to_string(bench.path("flags")).unwrap();
     assert!(
-        flags.contains(";i=1;") && flags.contains("--unit=ssh"),
+        flags.contains(";i=3;") && flags.contains("--unit=ssh") && !flags.contains("--all"),
         "{flags}"
     );
 }

@@ -7,7 +7,7 @@ use engine::batch::Labels;
 use gocompat::go_text::cut;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
-use support::{ArgumentError, time};
+use support::{ArgumentError, rate_limited_log::RateLimitedLog, time};
 
 use super::{
     line::PipelineLine,
@@ -125,9 +125,9 @@ pub struct CriStage {
     #[attr(default = false)]
     max_partial_line_size_truncate: bool,
     /// Maximum number of streams with a pending partial line. When it is exceeded, all partial
-    /// lines are flushed.
-    #[attr(default = 100)]
-    max_partial_lines: u64,
+    /// lines are flushed. By default, only memory limits them. Alloy's default is 100.
+    #[attr]
+    max_partial_lines: Option<u64>,
 }
 
 /// `stage.cri`, with its metrics.
@@ -136,6 +136,7 @@ pub(super) struct CriDecoder {
     number: usize,
     bytes_max: Option<usize>,
     lines_max: usize,
+    limits: RateLimitedLog,
     flushed: Counter,
     truncated: Counter,
 }
@@ -143,7 +144,7 @@ pub(super) struct CriDecoder {
 impl CriStage {
     fn check(&self) -> Result<(), ArgumentError> {
         match self.max_partial_lines {
-            0 => Err(ArgumentError::new(
+            Some(0) => Err(ArgumentError::new(
                 "max_partial_lines",
                 "must be greater than 0",
             )),
@@ -157,7 +158,11 @@ impl CriStage {
             failures: builder.failure_log(self),
             number: builder.joins(),
             bytes_max: self.max_partial_line_size_truncate.then_some(bytes_max),
-            lines_max: usize::try_from(self.max_partial_lines).unwrap_or(usize::MAX),
+            lines_max: self
+                .max_partial_lines
+                .and_then(|lines| usize::try_from(lines).ok())
+                .unwrap_or(usize::MAX),
+            limits: builder.limit_log(),
             flushed: builder.counter(
                 "loki_process_cri_partial_lines_flushed",
                 "Partial lines flushed before completion because max_partial_lines was exceeded",
@@ -229,6 +234,8 @@ impl PipelineStage for CriDecoder {
             }
 
             if !is_streaming && blocks.len() >= self.lines_max {
+                let message = "stage.cri split long lines; see max_partial_lines";
+                self.limits.limit_reached("max_partial_lines", message);
                 let ended = blocks.end_all();
                 flushed += ended.len() as u64;
                 out.extend(ended);

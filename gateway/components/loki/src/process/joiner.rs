@@ -161,7 +161,16 @@ impl LineJoiner {
         blocks.begin(round.numbers.clone(), [round.arrived, round.known]);
         let mut pass = PipelinePass::new(blocks, round.sets.clone(), self.stage_memory());
         let loki = run_pipeline(&open.instance.stages.pipeline, lines, &mut pass);
+        let states = self.component.ctx.states();
+        if pass.has_skipped_line {
+            let message = "a stage skipped a line that needs too much memory; raise --memory.limit";
+            states.bad_input("parsed values", message);
+        }
         let effects = self.component.effects(&self.tenant, pass);
+        if blocks.take_overflow() {
+            let message = "a multi-line entry was split for lack of memory; raise --memory.limit";
+            states.bad_input("pending blocks", message);
+        }
 
         for number in numbers {
             held[number - round.numbers.start] = blocks.has(number);

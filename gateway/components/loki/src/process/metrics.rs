@@ -18,7 +18,7 @@ use prometheus_client::{
     metrics::MetricType,
 };
 use protos::StateCharge;
-use support::ArgumentError;
+use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 use tokio::time::Instant;
 
 use super::{
@@ -353,6 +353,7 @@ impl CustomMetrics {
         &self,
         name: &str,
         labels: &Labels,
+        limits: &RateLimitedLog,
         change: impl FnOnce(&mut CustomSeries, &MetricKind),
     ) {
         let labels = labels
@@ -372,6 +373,10 @@ impl CustomMetrics {
         };
         if !metric.series.contains_key(&labels) {
             if *series >= SERIES_MAX || !charge.grow(series_bytes(name, &labels, &metric.kind)) {
+                limits.limit_reached(
+                    "series",
+                    format_args!("stage.metrics omits new series at its limit of {SERIES_MAX} or of memory; use fewer labels"),
+                );
                 return;
             }
             *series += 1;
@@ -463,6 +468,7 @@ impl Collector for CustomMetricsCollector {
 
 pub(super) struct MetricsRecorder {
     custom: Arc<CustomMetrics>,
+    limits: Arc<RateLimitedLog>,
     metrics: Vec<(Arc<str>, MetricBlock)>,
 }
 
@@ -499,6 +505,7 @@ impl MetricsStage {
         let metrics = named.collect();
         MetricsRecorder {
             custom: builder.custom.clone(),
+            limits: Arc::new(builder.limit_log()),
             metrics,
         }
     }
@@ -584,9 +591,12 @@ impl super::stage::PipelineStage for MetricsRecorder {
         }
         if !changes.is_empty() {
             let custom = self.custom.clone();
+            let limits = self.limits.clone();
             pass.effects.then(move || {
                 for (name, labels, change) in &changes {
-                    custom.change(name, labels, |series, kind| change.make(series, kind));
+                    custom.change(name, labels, &limits, |series, kind| {
+                        change.make(series, kind)
+                    });
                 }
             });
         }

@@ -4,12 +4,18 @@ use std::time::Duration;
 
 use engine::graph::ComponentError;
 use regex::Regex;
-use support::ArgumentError;
+use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 
 use super::{
     line::PipelineLine,
     stage::{PipelinePass, PipelineStage, StageBuilder, compile_regex},
 };
+
+/// Without `max_lines`, a block ends once it has this many lines and [`BLOCK_BYTES`].
+const BLOCK_LINES: u64 = 128;
+
+/// Above the deepest stack trace of a JVM, and below the longest line that Loki accepts by default.
+const BLOCK_BYTES: usize = 192 << 10;
 
 /// Joins multiple lines, such as a stack trace, into one entry.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -18,9 +24,10 @@ pub struct MultilineStage {
     /// Regular expression that matches the first line of a block.
     #[attr]
     firstline: String,
-    /// Maximum number of lines in a block.
-    #[attr(default = 128)]
-    max_lines: u64,
+    /// Maximum number of lines in a block. By default, a block ends once it has both 128 lines and
+    /// 192 KiB. Alloy's default is 128.
+    #[attr]
+    max_lines: Option<u64>,
     /// How long after its last line a block is flushed. Other streams are not delayed.
     #[attr(default = "3s")]
     max_wait_time: Duration,
@@ -32,7 +39,8 @@ pub struct MultilineStage {
 pub(super) struct MultilineJoiner {
     number: usize,
     first: Regex,
-    lines_max: u64,
+    lines_max: Option<u64>,
+    limits: RateLimitedLog,
     wait: Duration,
     trims: bool,
 }
@@ -64,9 +72,19 @@ impl MultilineStage {
             number: builder.joins(),
             first: compile_regex(&self.firstline)?,
             lines_max: self.max_lines,
+            limits: builder.limit_log(),
             wait: self.max_wait_time,
             trims: self.trim_newlines,
         })
+    }
+}
+
+impl MultilineJoiner {
+    fn is_full(&self, text: &str, lines: u64) -> bool {
+        match self.lines_max {
+            Some(lines_max) => lines == lines_max,
+            None => lines >= BLOCK_LINES && text.len() >= BLOCK_BYTES,
+        }
     }
 }
 
@@ -87,7 +105,13 @@ impl PipelineStage for MultilineJoiner {
             match blocks.add(&line, "\n", text, self.wait) {
                 // The stream has no open block.
                 None => out.push(line),
-                Some((_, lines)) if lines == self.lines_max => {
+                Some((text, lines)) if self.is_full(text, lines) => {
+                    self.limits.limit_reached(
+                        "max_lines",
+                        format_args!(
+                            "stage.multiline ended an entry after {lines} lines; see max_lines"
+                        ),
+                    );
                     out.extend(blocks.cut(&line.labels));
                 }
                 Some(_) => {}

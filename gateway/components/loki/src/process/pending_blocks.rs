@@ -59,6 +59,8 @@ struct HeldLines {
     /// The size above which the largest blocks are flushed.
     bytes_max: usize,
     charge: StateCharge,
+    /// Whether a block was flushed for lack of memory.
+    has_overflowed: bool,
     /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
     /// is tracked.
     is_streaming: bool,
@@ -117,6 +119,11 @@ impl PendingBlocks {
         self.tracked.tested_streams.clear();
         self.tracked.still_open.clear();
         std::mem::take(&mut self.tracked.released)
+    }
+
+    /// Whether a block was flushed for lack of memory since the last call.
+    pub(super) fn take_overflow(&mut self) -> bool {
+        std::mem::take(&mut self.tracked.has_overflowed)
     }
 
     /// The earliest time at which a block may be due.
@@ -352,6 +359,7 @@ impl StageBlocksView<'_> {
         lines.extend(self.end_expired());
         if !self.tracked.try_charge() {
             lines.extend(self.end_largest());
+            self.tracked.has_overflowed = true;
             lines.sort_by_key(|line| line.origin);
         }
         lines

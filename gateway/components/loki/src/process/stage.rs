@@ -18,7 +18,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
 };
 use protos::MemoryMeter;
-use support::component_metrics::counter;
+use support::{component_metrics::counter, rate_limited_log::RateLimitedLog};
 
 use super::{
     limit::BlockingLimit,
@@ -57,6 +57,7 @@ impl<S: LineStage> PipelineStage for S {
         lines.retain_mut(|line| {
             let bytes = self.scratch_bytes(line);
             if !pass.memory.charge(bytes) {
+                pass.has_skipped_line = true;
                 return true;
             }
             let retains = self.apply(line);
@@ -110,6 +111,8 @@ pub(super) struct PipelinePass<'u> {
     pub(super) memory: StageMemory<'u>,
     /// The bytes charged for lines that stages have added.
     pub(super) added_bytes: usize,
+    /// Whether a stage has skipped a line for lack of memory.
+    pub(super) has_skipped_line: bool,
     /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
     /// Counter updates to apply once the output is durable.
@@ -127,6 +130,7 @@ impl<'u> PipelinePass<'u> {
             sets,
             memory,
             added_bytes: 0,
+            has_skipped_line: false,
             drops: BTreeMap::new(),
             effects: CommitEffects::default(),
         }
@@ -303,6 +307,11 @@ impl StageBuilder {
             failure_names: Vec::new(),
             ctx: ctx.clone(),
         }
+    }
+
+    /// Creates the log to which a stage reports a limit that it has reached.
+    pub(super) fn limit_log(&self) -> RateLimitedLog {
+        RateLimitedLog::for_component(&self.ctx)
     }
 
     /// Registers a counter for the component.

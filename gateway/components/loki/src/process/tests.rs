@@ -380,6 +380,36 @@ fn multiline_joins_blocks() {
     assert_eq!(out[0].1, ["START\n1", "2\n3", "4"]);
 }
 
+#[test]
+fn multiline_keeps_a_deep_stack_trace_whole() {
+    let stages = r#"stage.multiline { firstline = "^START" }"#;
+    let frame = "x".repeat(150);
+    for (frames, entries) in [(1024, 1), (2048, 2)] {
+        let lines = [vec!["START"], vec![frame.as_str(); frames]].concat();
+        assert_eq!(run_stages(stages, &lines)[0].1.len(), entries);
+    }
+}
+
+#[test]
+fn cri_joins_the_partial_lines_of_many_streams() {
+    let streams = ["P a", "F b"].into_iter().flat_map(|part| {
+        (0..500).map(move |pod| LokiStream {
+            labels: [("pod", pod.to_string())].into_iter().collect(),
+            entries: vec![LokiEntry {
+                timestamp_nanoseconds: 1,
+                line: format!("2026-01-07T10:00:00Z stdout {part}"),
+                metadata: Vec::new(),
+            }],
+        })
+    });
+    let pipeline = build_pipeline("stage.cri { }").unwrap();
+    let out = process_payload(&pipeline, &LokiPayload::new(streams.collect()));
+
+    let entries = out.streams().iter().flat_map(|stream| &stream.entries);
+    let lines: Vec<&str> = entries.map(|entry| entry.line.as_str()).collect();
+    assert_eq!(lines, ["ab"; 500]);
+}
+
 /// Feeds a pipeline in rounds, keeping pending blocks between them.
 struct PipelineDriver {
     pipeline: StagePipeline,

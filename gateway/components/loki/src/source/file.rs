@@ -37,6 +37,7 @@ use support::{
         FilePositions, FileTargets, GlobSearch, LabeledPattern, StartPosition, TailContext,
         TailSource, TailedFiles,
     },
+    rate_limited_log::RateLimitedLog,
     targets::{ReaderSubscription, TargetFeed},
 };
 use tail::TailStart;
@@ -315,6 +316,7 @@ async fn next_search(
 struct TailerContext {
     work: TailContext,
     metrics: FileSourceMetrics,
+    limits: Arc<RateLimitedLog>,
     charset: Charset,
     options: tail::TailOptions,
     legacy: LegacyOffsets,
@@ -338,6 +340,7 @@ impl TailerContext {
         Ok(Self {
             work: TailContext::new(positions, output, poll_intervals, ctx.clone()),
             metrics: FileSourceMetrics::new(ctx),
+            limits: Arc::new(RateLimitedLog::for_component(ctx)),
             options: tail::TailOptions {
                 encoding: charset.encoding,
                 format: archives.map(|block| block.format.into()),
@@ -394,6 +397,7 @@ impl TailSource for TailerContext {
             memory,
             self.charset.clone(),
             self.metrics.for_path(path),
+            self.limits.clone(),
         )
     }
 

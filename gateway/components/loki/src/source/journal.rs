@@ -32,7 +32,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
-use export::{ExportDecoder, JournalEntry};
+use export::{ENTRY_BYTES_MAX, ExportDecoder, JournalEntry, VALUE_BYTES_MAX};
 use gocompat::go_json;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -43,6 +43,7 @@ use stanza::journal_cursor::{self, JournalCursor};
 use support::{
     ArgumentError,
     component_metrics::counter,
+    rate_limited_log::RateLimitedLog,
     socket_listener::available::{self, read_more},
 };
 use tokio::{
@@ -308,6 +309,7 @@ struct JournalConverter {
     lines: Counter,
     without_message: Counter,
     without_labels: Counter,
+    limits: RateLimitedLog,
     drops: Drops,
 }
 
@@ -350,6 +352,7 @@ impl JournalConverter {
             ),
             without_message: error("no_message"),
             without_labels: error("empty_labels"),
+            limits: RateLimitedLog::for_component(ctx),
             drops: Drops::new(),
         }
     }
@@ -400,6 +403,12 @@ impl JournalConverter {
 
     /// Converts one entry. Returns `None` if it has no message or relabeling drops it.
     fn line(&mut self, entry: &mut JournalEntry) -> Option<(Arc<Labels>, batch::LokiEntry)> {
+        if entry.is_truncated {
+            self.limits.limit_reached(
+                "length",
+                format_args!("a journal entry was truncated to {VALUE_BYTES_MAX} bytes for each field and {ENTRY_BYTES_MAX} in total"),
+            );
+        }
         let fields = &mut entry.fields;
         let line = if self.format_as_json {
             encode_json(fields)

@@ -19,7 +19,8 @@ use kube::Client;
 use kubernetes::ServerArguments;
 use parking_lot::Mutex;
 use support::{
-    clock, scrape::status::format_time, sharding::ClusteringBlock, shared_fanout::SharedFanout,
+    clock, rate_limited_log::RateLimitedLog, scrape::status::format_time,
+    sharding::ClusteringBlock, shared_fanout::SharedFanout,
 };
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -61,6 +62,7 @@ pub(super) struct PodLogSource {
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
     forbidden: StatePublisher,
     states: StateList,
+    limits: RateLimitedLog,
 }
 
 /// The status of each log that this node reads.
@@ -122,6 +124,7 @@ impl TailerState {
             statuses: self.statuses.clone(),
             forbidden: ctx.states().publisher(),
             states: ctx.states().clone(),
+            limits: RateLimitedLog::for_component(ctx),
         };
         ReaderManager::new(
             ctx,

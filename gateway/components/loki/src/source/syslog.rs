@@ -52,6 +52,15 @@ use super::{
     source_output::{Drops, SourceOutput},
 };
 
+/// The default of `max_message_length`.
+const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The default of `udp_queue_size`.
+const QUEUED_PACKETS_MAX: usize = 10_000;
+
+/// No UDP packet is larger.
+const PACKET_BYTES_MAX: usize = 64 << 10;
+
 /// Arguments of `loki.source.syslog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
@@ -91,9 +100,9 @@ pub struct ListenerBlock {
     /// Labels to add to every entry.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Maximum size in bytes of an octet-counted or UDP message. Longer messages are truncated.
-    /// Newline-delimited messages may have up to 2 MiB.
-    #[attr(default = 8192)]
+    /// Maximum size in bytes of a message. Longer ones are truncated, which `corten status` reports.
+    /// Newline-delimited TCP messages may always have 2 MiB. Alloy's default is 8192.
+    #[attr(default = 2_097_152)]
     max_message_length: usize,
     /// Transport protocol: `tcp` or `udp`.
     #[attr(default = TransportProtocol::Tcp)]
@@ -113,8 +122,8 @@ pub struct ListenerBlock {
     #[attr(default = 128)]
     udp_host_cache_size: usize,
     /// Number of UDP packets to buffer during a disk write. Further packets wait in the kernel's
-    /// receive buffer.
-    #[attr(default = 10)]
+    /// receive buffer. Alloy's default is 10.
+    #[attr(default = 10_000)]
     udp_queue_size: usize,
     /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
@@ -304,7 +313,7 @@ impl ListenerBlock {
             end: if ends_with_zero { 0 } else { b'\n' },
             is_raw: self.syslog_format == SyslogFormat::Raw,
             is_datagram: self.protocol == TransportProtocol::Udp,
-            message_bytes_max: positive_or(self.max_message_length, 8192),
+            message_bytes_max: positive_or(self.max_message_length, MESSAGE_BYTES_MAX),
         }
     }
 
@@ -334,7 +343,6 @@ struct ListenerState {
     rules: RelabelRules,
     context: ListenerContext,
     counts: SyslogMetrics,
-    component: Arc<str>,
     failures: RateLimitedLog,
 }
 
@@ -431,7 +439,6 @@ impl graph::Component for Component {
                     output: output.clone(),
                 },
                 counts: counts.clone(),
-                component: self.ctx.id().clone(),
                 failures: RateLimitedLog::for_component(&self.ctx),
             };
             listeners.push(Arc::new(listener).listen(socket, stop.clone()));
@@ -529,11 +536,16 @@ struct SyslogDatagramReader {
 impl socket_listener::DatagramParser for SyslogDatagramReader {
     fn bytes_max(&self) -> usize {
         // One extra byte reveals that a message is too long.
-        self.reader.block().framing().message_bytes_max + 1
+        self.reader
+            .block()
+            .framing()
+            .message_bytes_max
+            .min(PACKET_BYTES_MAX)
+            + 1
     }
 
     fn waiting_max(&self) -> usize {
-        positive_or(self.reader.block().udp_queue_size, 10)
+        positive_or(self.reader.block().udp_queue_size, QUEUED_PACKETS_MAX)
     }
 
     async fn read(&mut self, bytes: &[u8], from: SocketAddr) {

@@ -35,7 +35,7 @@ const SYSLOG: &[FieldMapping] = &[
     map("labels"),
     boolean("use_incoming_timestamp"),
     boolean("use_rfc5424_message"),
-    number("max_message_length").default("8192"),
+    number("max_message_length"),
     block("tls_config", TLS),
     text("syslog_format").default("rfc5424"),
     block(

@@ -17,7 +17,7 @@ const STAGES: &[Stage] = &[
         "cri",
         "stage.cri",
         &[
-            number("max_partial_lines").default("100"),
+            number("max_partial_lines"),
             custom("max_partial_line_size", partial_size),
             boolean("max_partial_line_size_truncate"),
         ],
@@ -88,7 +88,7 @@ const STAGES: &[Stage] = &[
         "stage.multiline",
         &[
             text("firstline"),
-            number("max_lines").default("128"),
+            number("max_lines").required(),
             duration("max_wait_time").default("3s"),
         ],
     ),

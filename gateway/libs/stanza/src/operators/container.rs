@@ -8,6 +8,9 @@ use crate::{EntryError, EntryField, FILE_PATH, LogEntry, SharedMap, Value, field
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
 
+/// The size of every part of a long Docker line but the last.
+const DOCKER_PART_BYTES: usize = 16 << 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ContainerFormat {
     Docker,
@@ -22,8 +25,8 @@ struct ContainerLine<'t> {
     stream: Cow<'static, str>,
     tag: Option<Cow<'static, str>>,
     text: String,
-    /// Whether the runtime split the line after this part. Docker does not mark partial lines.
-    is_partial: Option<bool>,
+    /// Whether the runtime split the line after this part.
+    is_partial: bool,
     /// Any other fields in Docker's JSON.
     others: Vec<(String, Value)>,
 }
@@ -93,7 +96,7 @@ impl ContainerParser {
         drop(time_text);
 
         entry.timestamp = Some(timestamp);
-        entry.is_partial = is_partial;
+        entry.is_partial = Some(is_partial);
         cache.add_stream_and_tag(&mut entry.attributes, &stream, tag.as_deref());
         for (name, value) in others {
             entry.set_attribute(&name, value);
@@ -231,7 +234,7 @@ fn parse_cri(text: &str) -> Option<ContainerLine<'_>> {
     let (tag, text) = split_word(rest).unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
-        is_partial: Some(tag == "P" || tag.starts_with("P:")),
+        is_partial: tag == "P" || tag.starts_with("P:"),
         time: time.into(),
         stream: intern(stream),
         tag: Some(intern(tag)),
@@ -256,12 +259,17 @@ fn parse_docker(text: &str) -> Result<ContainerLine<'_>, EntryError> {
             time: fields.time.into(),
             stream: intern(fields.stream),
             tag: None,
+            is_partial: is_docker_part(&fields.log),
             text: fields.log,
-            is_partial: None,
             others: Vec::new(),
         }),
         _ => docker_with_any_fields(text),
     }
+}
+
+/// Docker does not mark partial lines. A shorter text without a newline is a container's last output.
+fn is_docker_part(text: &str) -> bool {
+    text.len() >= DOCKER_PART_BYTES && !text.ends_with('\n')
 }
 
 fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
@@ -282,7 +290,7 @@ fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
     let time = field("time")?;
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(ContainerLine {
-        is_partial: None,
+        is_partial: is_docker_part(&text),
         time: time.into(),
         stream: stream.into(),
         tag: None,

@@ -106,7 +106,7 @@ impl RecombineOperator {
                 }
             }
             (BoundaryRule::Marked, Some(is_partial)) => !is_partial,
-            // Not a CRI log line.
+            // Not a container log line.
             (BoundaryRule::Marked, None) => {
                 pipeline.forward(operator_index, entry, state);
                 return Ok(());
@@ -163,10 +163,24 @@ impl RecombineOperator {
         };
         batch.is_recognised |= is_boundary;
         let reaches = |count: usize, most: usize| most > 0 && count >= most;
-        let is_whole = is_last
-            || self.bytes_max > 0 && batch.text.len() > self.bytes_max
-            || reaches(batch.parts, self.parts_max)
-            || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
+        let limit = if is_last {
+            None
+        } else if self.bytes_max > 0 && batch.text.len() > self.bytes_max {
+            Some("max_log_size")
+        } else if reaches(batch.parts, self.parts_max) {
+            Some("max_batch_size")
+        } else {
+            None
+        };
+        let is_unmatched = !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
+        let is_whole = is_last || limit.is_some() || is_unmatched;
+
+        // Lines before a first line belong to no entry, and a limit of one turns joining off.
+        let ends_entry = self.unmatched_max > 1 && matches!(self.rule, BoundaryRule::Last(_));
+        let is_split = is_unmatched && ends_entry;
+        state.reached_limit = limit
+            .or(is_split.then_some("max_unmatched_batch_size"))
+            .or(state.reached_limit);
         if is_whole && let Some(batch) = state.held.remove(&key) {
             pipeline.forward(operator_index, batch.entry(), state);
         }
@@ -201,6 +215,7 @@ impl RecombineOperator {
         {
             return;
         }
+        state.reached_limit = Some("max_sources");
         let held: Vec<_> = state
             .held
             .range(range)

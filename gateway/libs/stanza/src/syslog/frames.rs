@@ -5,8 +5,8 @@ use memchr::memchr2;
 
 use super::time;
 
-/// Size at which a message without a length prefix is truncated, so that input without newlines
-/// cannot exhaust memory.
+/// Size at which a message without a length prefix is truncated, unless the configured maximum is
+/// higher, so that input without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum number of digits in a length prefix.
@@ -190,11 +190,12 @@ impl FrameDecoder {
         };
         let end = loop {
             let Some(found) = memchr2(self.framing.end, other, &self.buffer[from..]) else {
-                if self.buffer.len() - start > LINE_BYTES_MAX {
+                let bytes_max = self.framing.message_bytes_max.max(LINE_BYTES_MAX);
+                if self.buffer.len() - start > bytes_max {
                     self.passing = DiscardState::Line;
-                    self.cut = Some(LINE_BYTES_MAX);
-                    self.start = start + LINE_BYTES_MAX;
-                    return Some(&self.buffer[start..start + LINE_BYTES_MAX]);
+                    self.cut = Some(bytes_max);
+                    self.start = start + bytes_max;
+                    return Some(&self.buffer[start..start + bytes_max]);
                 }
                 self.scanned = self.buffer.len();
                 return None;
@@ -403,5 +404,12 @@ mod tests {
         let found = decode_in_chunks(FRAMING, bytes.as_bytes(), 1 << 16);
         let sizes: Vec<usize> = found.iter().map(String::len).collect();
         assert_eq!(sizes, [4, LINE_BYTES_MAX, 4]);
+
+        let raised = FramingConfig {
+            message_bytes_max: 2 * LINE_BYTES_MAX,
+            ..FRAMING
+        };
+        let found = decode_in_chunks(raised, bytes.as_bytes(), 1 << 16);
+        assert_eq!(found[1].len(), "<2>".len() + long.len());
     }
 }

@@ -281,6 +281,11 @@ impl<'w> ContainerTailer<'w> {
                 }
                 self.ingest(line).await;
             }
+            if std::mem::take(&mut output.has_split) {
+                self.shared
+                    .limits
+                    .line_split(decoders::docker::LINE_BYTES_MAX, None);
+            }
             let invalid_chunks = std::mem::take(&mut output.invalid_chunks);
             if invalid_chunks > 0 {
                 self.shared.errors.inc_by(invalid_chunks);

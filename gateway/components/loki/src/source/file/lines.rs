@@ -1,11 +1,14 @@
 //! Converts the lines of a file to a log stream.
 
+use std::sync::Arc;
+
 use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
 use support::{
     batch_memory::BatchMemory,
     charset::Charset,
     clock,
     files::{Flush, LineBatch, LineBuffer, numbers},
+    rate_limited_log::RateLimitedLog,
     source_output::Drops,
 };
 use tail::{ReadPosition, TailedLine};
@@ -25,6 +28,7 @@ pub(super) struct FileLines {
     memory: BatchMemory,
     charset: Charset,
     metrics: FileMetrics,
+    limits: Arc<RateLimitedLog>,
 }
 
 impl FileLines {
@@ -33,6 +37,7 @@ impl FileLines {
         memory: BatchMemory,
         charset: Charset,
         metrics: FileMetrics,
+        limits: Arc<RateLimitedLog>,
     ) -> Self {
         Self {
             labels,
@@ -42,6 +47,7 @@ impl FileLines {
             memory,
             charset,
             metrics,
+            limits,
         }
     }
 }
@@ -50,6 +56,9 @@ impl LineBuffer for FileLines {
     fn add(&mut self, lines: Vec<TailedLine>) {
         let times = clock::log_times(lines.len());
         self.entries.extend(times.zip(lines).map(|(time, line)| {
+            if line.is_partial {
+                self.limits.line_split(tail::LINE_BYTES_MAX, None);
+            }
             self.end = Some(line.end);
             self.bytes += line.text.len();
             LokiEntry {

@@ -6,10 +6,10 @@ use protos::prometheus::LabelSet;
 use stanza::journal_cursor::JournalCursor;
 
 /// Longer field values are truncated. Programs sometimes log whole files.
-const VALUE_BYTES_MAX: usize = 2 << 20;
+pub(super) const VALUE_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum total size of an entry's fields.
-const ENTRY_BYTES_MAX: usize = 8 << 20;
+pub(super) const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// A journal entry.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,8 @@ pub(super) struct JournalEntry {
     /// The fields, excluding address fields such as `__CURSOR`.
     pub(super) fields: LabelSet,
     bytes: usize,
+    /// Whether a value was truncated, or a field was omitted.
+    pub(super) is_truncated: bool,
 }
 
 /// An incremental decoder.
@@ -45,12 +47,14 @@ enum DecoderState {
 
 impl JournalEntry {
     fn add(&mut self, name: &str, value: &[u8]) {
+        self.is_truncated |= value.len() > VALUE_BYTES_MAX;
         let value = &value[..value.len().min(VALUE_BYTES_MAX)];
         let value = String::from_utf8_lossy(value);
         if name == "__CURSOR" {
             self.cursor = JournalCursor::parse(&value);
         }
         self.bytes += name.len() + value.len();
+        self.is_truncated |= self.bytes > ENTRY_BYTES_MAX;
         if !name.starts_with("__") && self.bytes <= ENTRY_BYTES_MAX {
             self.fields.push(name, &value);
         }
@@ -80,6 +84,7 @@ impl ExportDecoder {
                     let line = match line_end {
                         Some(end) => &rest[..end],
                         None if rest.len() > VALUE_BYTES_MAX => {
+                            self.entry.is_truncated = true;
                             self.state = DecoderState::RestOfLine;
                             rest
                         }
@@ -91,6 +96,7 @@ impl ExportDecoder {
                         self.entry.fields.clear();
                         self.entry.cursor = None;
                         self.entry.bytes = 0;
+                        self.entry.is_truncated = false;
                         return true;
                     }
 
@@ -132,6 +138,7 @@ impl ExportDecoder {
                         self.state = DecoderState::Value(name, value, length, missing - available);
                         return false;
                     }
+                    self.entry.is_truncated |= length > value.len();
                     self.entry.add(&name, &value);
                 }
             }

@@ -360,6 +360,11 @@ impl ContainerTailer {
                 log_stream.ingest(line, &mut self.pending);
                 self.pending.forward_full().await;
             }
+            if std::mem::take(&mut log_stream.lines.has_split) {
+                self.pods
+                    .limits
+                    .line_split(decoders::pod_logs::LINE_BYTES_MAX, None);
+            }
 
             if let Some(time) = last {
                 idle_timeout.record_line(Instant::now());

@@ -80,11 +80,9 @@ impl SyslogReader {
 
     /// Logs that a message was truncated at `bytes_max`.
     pub(super) fn cut_off(&self, bytes_max: usize) {
-        let listener = &self.listener;
-        let argument = "max_message_length";
-        listener
+        self.listener
             .failures
-            .cut_off(&listener.component, bytes_max, argument);
+            .cut_off(bytes_max, "max_message_length");
     }
 
     /// Buffers one message. With `needs_header`, it is dropped if it has neither a priority nor a

@@ -69,6 +69,7 @@ use support::{
     component_metrics::counter,
     json_size::parsed_size,
     push_ingest::PushIngest,
+    rate_limited_log::RateLimitedLog,
     receivers::loki::{self, LogsReceiver},
     time::log_time,
 };
@@ -285,6 +286,7 @@ struct FaroService {
     has_logs: bool,
     maps: SourceMapStore,
     limit: Option<Mutex<TokenBucket>>,
+    limits: RateLimitedLog,
     apps: Mutex<HashMap<String, TokenBucket>>,
     counters: IngestCounters,
 }
@@ -326,6 +328,7 @@ impl FaroService {
             },
             has_logs: !logs.is_empty(),
             maps: SourceMapStore::new(&arguments.sourcemaps)?,
+            limits: RateLimitedLog::for_component(ctx),
             limit: (enabled && strategy == RateLimitStrategy::Global)
                 .then(|| Mutex::new(TokenBucket::new(rate, burst_size))),
             apps: Mutex::default(),
@@ -372,7 +375,7 @@ impl FaroService {
                     .as_ref()
                     .is_some_and(|limit| !limit.lock().take())
                 {
-                    return too_many();
+                    return self.too_many();
                 }
                 if !self.is_known(&head.headers) {
                     let text = "API key not provided or incorrect\n";
@@ -380,7 +383,7 @@ impl FaroService {
                 }
                 match self.ingest(head, body).await {
                     Ok(true) => plain(StatusCode::ACCEPTED, "ok"),
-                    Ok(false) => too_many(),
+                    Ok(false) => self.too_many(),
                     Err(refusal) => refuse(&refusal),
                 }
             }
@@ -472,6 +475,13 @@ impl FaroService {
         accepted.within_limits().map(|()| true)
     }
 
+    fn too_many(&self) -> HttpResponse {
+        let message =
+            "refusing requests above the rate limit; see rate_limiting in the server block";
+        self.limits.limit_reached("rate_limiting", message);
+        plain(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests\n")
+    }
+
     /// Applies the per-application rate limit, if configured.
     fn allows(&self, payload: &FaroPayload<'_>) -> bool {
         let RateLimiting {
@@ -540,10 +550,6 @@ impl FaroService {
             _ => Ok((LokiPayload::gather(lines.entries), lines.invalid)),
         }
     }
-}
-
-fn too_many() -> HttpResponse {
-    plain(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests\n")
 }
 
 /// The ledger reason for data that cannot be parsed.

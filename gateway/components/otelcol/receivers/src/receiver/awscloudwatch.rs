@@ -51,6 +51,7 @@ use protos::Signal;
 use support::{
     clock,
     positions::PositionStore,
+    rate_limited_log::RateLimitedLog,
     response_memory,
     source_output::{AttachedState, SourceOutput},
 };
@@ -61,7 +62,7 @@ use self::{
     api::{LogSelection, LogsClient},
     arguments::{Arguments, LogsBlock},
     checkpoint::Checkpoint,
-    overlap::{EVENTS_MAX, PollOverlap},
+    overlap::PollOverlap,
 };
 
 /// Selections that are read concurrently. Some regions allow only five requests per second.
@@ -81,6 +82,7 @@ pub(crate) struct Component {
     /// Where a selection without a checkpoint starts, in Unix milliseconds.
     start: u64,
     outputs: graph::Fanout,
+    limits: RateLimitedLog,
     ctx: ComponentContext,
 }
 
@@ -104,6 +106,7 @@ impl graph::Component for Component {
             logs,
             start,
             outputs,
+            limits: RateLimitedLog::for_component(&ctx),
             ctx,
         })
     }
@@ -175,7 +178,7 @@ impl Component {
             None => LogsClient::connect(&self.arguments).await?,
         };
         let groups = self.logs.groups.clone().unwrap_or_default();
-        let selections = client.selections(&groups).await?;
+        let selections = client.selections(&groups, &self.limits).await?;
         let selections: HashMap<u64, &LogSelection> = selections
             .iter()
             .map(|selection| (client.key(selection), selection))
@@ -237,8 +240,14 @@ impl Component {
             time.saturating_sub(self.logs.overlap.as_millis() as u64)
                 .max(start_from)
         };
-        let overlap = overlap
-            .get_or_insert_with(|| PollOverlap::restore(overlap_before(start.time()), ingestion));
+        let output = SourceOutput::to(&self.ctx, self.outputs.clone()).for_default_tenant();
+        let overlap = overlap.get_or_insert_with(|| {
+            PollOverlap::restore(
+                overlap_before(start.time()),
+                ingestion,
+                output.buffer_charge(),
+            )
+        });
         // After a failure, new events take precedence.
         let reads_overlap = !std::mem::replace(&mut overlap.is_interrupted, true);
         let from = if reads_overlap {
@@ -247,7 +256,6 @@ impl Component {
             start.time()
         };
 
-        let output = SourceOutput::to(&self.ctx, self.outputs.clone()).for_default_tenant();
         let mut request = selection.request(from, end, self.logs.max_events_per_request);
         let mut current = Checkpoint::before(from);
         loop {
@@ -265,10 +273,12 @@ impl Component {
                 overlap.admit_event(event, current.advance(event.timestamp) > start)
             });
             if overlap.evict_surplus(overlap_before(end)) {
-                tracing::warn!(
-                    component = %self.ctx.id(),
-                    group = selection.group,
-                    "logs.overlap covers only the last {EVENTS_MAX} events; raise logs.delay if events arrive later"
+                self.limits.limit_reached(
+                    "overlap",
+                    format_args!(
+                        "the log group {:?} has more events than logs.overlap can cover; raise logs.delay if events arrive late",
+                        selection.group
+                    ),
                 );
             }
             if reads_overlap && current >= start {

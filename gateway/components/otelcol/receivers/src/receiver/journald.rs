@@ -61,9 +61,10 @@ enum ReadMode {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether to include very long fields, which are otherwise null.
-    #[attr(default = false)]
-    all: bool,
+    /// Whether to include fields above 4 KiB, which are otherwise null. By default they are included,
+    /// unlike in the Collector, and an entry above 8 MiB is dropped and reported. `true` has no limit.
+    #[attr]
+    all: Option<bool>,
     /// Whether a message with unprintable characters becomes a string instead of a list of bytes.
     #[attr(default = false)]
     convert_message_bytes: bool,
@@ -172,7 +173,7 @@ impl Arguments {
             command.args(values.iter().map(|value| format!("--{flag}={value}")));
         }
         for (flag, is_set) in [
-            ("--all", self.all),
+            ("--all", self.all.unwrap_or(true)),
             ("--dmesg", self.dmesg),
             // `--dmesg` omits earlier boots too.
             ("--boot=all", self.dmesg && mode == ReadMode::CatchUp),

@@ -27,7 +27,9 @@ use support::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::operators::{DECODED_RECORDS, DefaultScope, TextEncoding, finish_payload, log_failures};
+use super::operators::{
+    DECODED_RECORDS, DefaultScope, TextEncoding, finish_payload, log_failures, report_cut,
+};
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -39,7 +41,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const DATAGRAM_BYTES: usize = 64 << 10;
 
 /// How many datagrams are buffered while earlier ones are written to disk.
-const WAITING_MAX: usize = 100;
+const WAITING_MAX: usize = 10_000;
 
 /// How input is split, decoded and parsed.
 pub(super) struct LineSettings {
@@ -351,13 +353,17 @@ impl StreamParser for LineConnection {
     fn read(&mut self, has_more: bool, is_over: bool) {
         let listener = &self.records.listener;
         let pieces = self.bytes.pieces(&listener.settings, has_more, is_over);
-        if let ReceiveBuffer::Syslog(frames) = &mut self.bytes
-            && let Some(bytes_max) = frames.take_cut()
-        {
-            let component = &listener.component;
-            listener
-                .failures
-                .cut_off(component, bytes_max, "max_log_size");
+        match &mut self.bytes {
+            ReceiveBuffer::Syslog(frames) => {
+                if let Some(bytes_max) = frames.take_cut() {
+                    listener.failures.cut_off(bytes_max, "max_log_size");
+                }
+            }
+            ReceiveBuffer::Text { splitter, .. } => {
+                if splitter.take_cut() {
+                    report_cut(&listener.failures, &listener.settings.split);
+                }
+            }
         }
         self.records.add(pieces);
     }

@@ -213,8 +213,25 @@ pub(super) fn json(value: &Value) -> Result<Json, String> {
     })
 }
 
-/// Logs operator failures, rate-limited per operator.
+/// Reports that an entry has exceeded `max_log_size`.
+pub(super) fn report_cut(failures: &RateLimitedLog, split: &SplitConfig) {
+    if split.truncates {
+        failures.cut_off(split.bytes_max, "max_log_size");
+    } else {
+        failures.line_split(split.bytes_max, Some("max_log_size"));
+    }
+}
+
+/// Logs the failures and the reached limits of operators, rate-limited per operator.
 pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut PipelineState) {
+    if let Some(setting) = state.take_reached_limit() {
+        failures.limit_reached(
+            setting,
+            format_args!(
+                "an operator stopped joining lines at its {setting}, which can split an entry"
+            ),
+        );
+    }
     for failure in state.take_failures() {
         let operator = &failure.operator;
         let why = &failure.source;

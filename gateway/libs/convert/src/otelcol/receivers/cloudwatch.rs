@@ -37,7 +37,7 @@ const LOGS: &[FieldMapping] = &[
 const ONE_ACCOUNT: &str = "add one receiver with a `profile` for each account";
 
 const AUTODISCOVER: &[FieldMapping] = &[
-    number("limit").default("50"),
+    number("limit"),
     text("prefix"),
     block("streams", STREAMS),
     unsupported("pattern", "use `prefix` or named groups"),

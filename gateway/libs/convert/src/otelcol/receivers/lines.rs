@@ -77,7 +77,7 @@ pub(super) const JOURNALD: &[FieldMapping] = &[
     text("priority").default("info"),
     text("grep"),
     boolean("dmesg"),
-    boolean("all"),
+    boolean("all").required(),
     text("namespace"),
     boolean("merge"),
     boolean("convert_message_bytes"),

@@ -627,9 +627,7 @@ pub(super) fn convert_syslog(
     const FIELDS: &[FieldMapping] = &[
         text("address"),
         text("mode").named("protocol").default("tcp"),
-        number("max_length")
-            .named("max_message_length")
-            .default("8192"),
+        number("max_length").named("max_message_length"),
         unsupported("path", "Unix sockets are not supported"),
         unsupported(
             "tls",

@@ -10,7 +10,10 @@ use engine::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use support::blocks::http_client::{self, HttpClient, HttpClientArguments};
+use support::{
+    blocks::http_client::{self, HttpClient, HttpClientArguments},
+    rate_limited_log::RateLimitedLog,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Arguments, GroupsBlock, StreamsBlock};
@@ -225,6 +228,7 @@ impl LogsClient {
     pub(super) async fn selections(
         &self,
         groups: &GroupsBlock,
+        limits: &RateLimitedLog,
     ) -> Result<BTreeSet<LogSelection>, ComponentError> {
         if !groups.named.is_empty() {
             return Ok(groups
@@ -240,7 +244,8 @@ impl LogsClient {
         if !search.prefix.is_empty() {
             request["logGroupNamePrefix"] = json!(search.prefix);
         }
-        while found.len() <= search.limit {
+        let limit = search.limit.unwrap_or(usize::MAX);
+        while found.len() <= limit {
             let body = self.call("DescribeLogGroups", &request).await?;
             let page: GroupPage =
                 serde_json::from_slice(&body).context("invalid response to DescribeLogGroups")?;
@@ -250,12 +255,12 @@ impl LogsClient {
             }
         }
 
-        if found.len() > search.limit {
-            tracing::warn!(
-                "reading only the first {} CloudWatch log groups; raise limit or set prefix in autodiscover",
-                search.limit
+        if found.len() > limit {
+            limits.limit_reached(
+                "groups",
+                format_args!("reading only the first {limit} CloudWatch log groups; raise limit or set prefix in autodiscover"),
             );
-            found.truncate(search.limit);
+            found.truncate(limit);
         }
         let streams = search.streams.unwrap_or_default();
         Ok(found

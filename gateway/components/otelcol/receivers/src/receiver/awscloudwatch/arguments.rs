@@ -77,7 +77,7 @@ pub(super) struct LogsBlock {
     /// The RFC 3339 time of the oldest event to read.
     #[attr(default)]
     pub(super) start_from: String,
-    /// The log groups to read. Defaults to the first 50.
+    /// The log groups to read. Defaults to all.
     #[block]
     pub(super) groups: Option<GroupsBlock>,
 }
@@ -146,12 +146,12 @@ impl GroupsBlock {
 }
 
 /// Which log groups to discover.
-#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AutodiscoverBlock {
-    /// Maximum number of log groups.
-    #[attr(default = 50)]
-    pub(super) limit: usize,
+    /// Maximum number of log groups. By default, there is no limit. Alloy's default is 50.
+    #[attr]
+    pub(super) limit: Option<usize>,
     /// The prefix of the log group names.
     #[attr(default)]
     pub(super) prefix: String,
@@ -160,19 +160,9 @@ pub(super) struct AutodiscoverBlock {
     pub(super) streams: Option<StreamsBlock>,
 }
 
-impl Default for AutodiscoverBlock {
-    fn default() -> Self {
-        Self {
-            limit: 50,
-            prefix: String::new(),
-            streams: None,
-        }
-    }
-}
-
 impl AutodiscoverBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        require(self.limit > 0, "limit", "must be greater than 0")
+        require(self.limit != Some(0), "limit", "must be greater than 0")
     }
 }
 

@@ -18,7 +18,7 @@ use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, Ta
 use tokio::time::Instant;
 
 use super::{FilelogSettings, FilelogSource, filebeat::FileMetadataSource};
-use crate::receiver::operators::{DECODED_RECORDS, finish_payload, log_failures};
+use crate::receiver::operators::{DECODED_RECORDS, finish_payload, log_failures, report_cut};
 
 /// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
@@ -302,6 +302,9 @@ impl PendingRecords {
     /// Removes all complete records.
     fn take_complete(&mut self) -> Option<LineBatch> {
         log_failures(&self.failures, &self.component, &mut self.state);
+        if self.splitter.take_cut() {
+            report_cut(&self.failures, &self.settings.split);
+        }
         self.encode_ready();
         let next = self.next_line();
         let (_, bound) = self.state.ready(next);
@@ -370,6 +373,9 @@ impl LineBuffer for PendingRecords {
         for mut line in lines {
             if let Some(metadata) = &mut self.metadata {
                 metadata.update(&line);
+            }
+            if line.is_partial {
+                report_cut(&self.failures, &self.settings.split);
             }
             line.text = self.settings.text.charset.text(line.text);
             self.split(line, &mut pieces);

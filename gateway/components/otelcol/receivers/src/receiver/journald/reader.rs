@@ -18,6 +18,9 @@ use crate::receiver::operators::{log_failures, payload};
 /// Approximate size of a batch, whose parsed entries take about ten times as much memory.
 const BATCH_BYTES: usize = 256 << 10;
 
+/// The maximum size of an entry's JSON unless `all` is set. A field can hold a whole core dump.
+const ENTRY_BYTES_MAX: usize = 8 << 20;
+
 impl Component {
     /// Reads until the end of the output. Each batch is on disk before the next is read.
     pub(super) async fn forward_entries(
@@ -43,9 +46,28 @@ impl Component {
 
         let mut last_cursor = position.get().map(JournalCursor);
         let mut buffer = Vec::new();
+        // The start of the buffer that is known to have no newline.
+        let mut searched = 0;
+        let mut is_skipping = false;
         while available::read(&mut stdout, &mut buffer).await? > 0 {
             available::read_more(&mut stdout, &mut buffer, BATCH_BYTES);
-            let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') else {
+            if is_skipping {
+                let end = buffer.iter().position(|byte| *byte == b'\n');
+                is_skipping = end.is_none();
+                buffer.drain(..end.map_or(buffer.len(), |end| end + 1));
+            }
+            let end = buffer[searched..].iter().rposition(|byte| *byte == b'\n');
+            let Some(end) = end.map(|end| std::mem::take(&mut searched) + end) else {
+                if buffer.len() > ENTRY_BYTES_MAX && self.arguments.all.is_none() {
+                    is_skipping = true;
+                    buffer = Vec::new();
+                    output.dropped([("too_large", 1)].into());
+                    failures.limit_reached(
+                        "length",
+                        format_args!("dropped a journal entry above {ENTRY_BYTES_MAX} bytes; set all = true to read it"),
+                    );
+                }
+                searched = buffer.len();
                 continue;
             };
 
