@@ -16,4 +16,5 @@ mod identity;
 mod jaeger;
 mod loki_push;
 mod reflection;
+mod s3;
 mod tls;

@@ -9,12 +9,13 @@ use std::{
 };
 
 use engine::{
-    batch::{Refusal, RequestMetadata, Tenant, WorkingMemory},
+    batch::{Refusal, RequestMetadata, Tenant},
     delivery::BackendAddress,
     graph::ComponentError,
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, Uri, header::AUTHORIZATION};
+use protos::otlp::logs::v1::LogRecord;
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
 /// An exporter cannot add credentials or a signature to a request.
@@ -148,11 +149,27 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// Decodes log records from a format other than OTLP.
 pub trait LogDecoder: Send + Sync {
-    /// Translates a document to an OTLP request, and charges the work to `memory`.
+    /// Passes each record of a document to `sink`, without reading the whole document into memory.
+    /// The same document always has the same records.
     ///
     /// # Errors
-    /// If the document is invalid, or if not enough memory is available.
-    fn decode(&self, document: &[u8], memory: &mut WorkingMemory) -> Result<Vec<u8>, Refusal>;
+    /// If the document is invalid, or if reading or `sink` fails.
+    fn decode(&self, document: &mut dyn io::BufRead, sink: &mut dyn RecordSink) -> io::Result<()>;
+}
+
+/// Receives the records of a [`LogDecoder`].
+pub trait RecordSink {
+    /// Reserves memory that is needed to decode the next records.
+    ///
+    /// # Errors
+    /// If that much can never be available, or if the records are no longer wanted.
+    fn reserve(&mut self, bytes: usize) -> io::Result<()>;
+
+    /// Adds a record.
+    ///
+    /// # Errors
+    /// As [`RecordSink::reserve`].
+    fn push(&mut self, record: &LogRecord) -> io::Result<()>;
 }
 
 /// A handler, as a value in the configuration language.

@@ -19,18 +19,45 @@ fn log_record(body: Option<Value>) -> LogRecord {
 
 #[cfg(test)]
 mod testing {
-    use engine::batch::{BatchContext, MemoryBudget, WorkingMemory};
-    use otelcol_shared::{handler::LogDecoder, text::json_value};
-    use protos::otlp::{ExportLogsServiceRequest, Message};
+    use std::io;
+
+    use otelcol_shared::{
+        handler::{LogDecoder, RecordSink},
+        text::json_value,
+    };
+    use protos::otlp::logs::v1::LogRecord;
+
+    /// Collects bodies, and has 1 MiB for decoding each.
+    #[derive(Default)]
+    struct BodySink {
+        bodies: Vec<serde_json::Value>,
+        reserved: usize,
+    }
+
+    impl RecordSink for BodySink {
+        fn reserve(&mut self, bytes: usize) -> io::Result<()> {
+            self.reserved += bytes;
+            if self.reserved > 1 << 20 {
+                return Err(io::Error::other("too many bytes of memory"));
+            }
+            Ok(())
+        }
+
+        fn push(&mut self, record: &LogRecord) -> io::Result<()> {
+            self.reserved = 0;
+            self.bodies.push(json_value(record.body.as_ref()));
+            Ok(())
+        }
+    }
 
     /// Returns the bodies of a document's records as a JSON array.
-    pub(super) fn decode_bodies(decoder: &dyn LogDecoder, input: &[u8]) -> Result<String, String> {
-        let mut memory = WorkingMemory::new(&MemoryBudget::new(8 << 20), &BatchContext::default());
-        let request = decoder.decode(input, &mut memory);
-        let request = request.map_err(|refusal| refusal.to_string())?;
-        let request = ExportLogsServiceRequest::decode(&*request).unwrap();
-        let records = request.resource_logs[0].scope_logs[0].log_records.iter();
-        let bodies = records.map(|record| json_value(record.body.as_ref()));
-        Ok(bodies.collect::<serde_json::Value>().to_string())
+    pub(super) fn decode_bodies(
+        decoder: &dyn LogDecoder,
+        mut input: &[u8],
+    ) -> Result<String, String> {
+        let mut sink = BodySink::default();
+        let result = decoder.decode(&mut input, &mut sink);
+        result.map_err(|error| error.to_string())?;
+        Ok(serde_json::Value::from(sink.bodies).to_string())
     }
 }

@@ -5,6 +5,7 @@ pub mod debug_metrics;
 pub mod decoded;
 pub mod host_env;
 pub mod json_body;
+pub mod json_stream;
 pub mod log_request;
 pub mod logfmt;
 pub mod loki_records;

@@ -1,7 +1,7 @@
 //! Decodes JSON objects into log records, for `otelcol.receiver.awss3`.
 //!
-//! Each object becomes the body of a record, as a map. Records have only an observed timestamp. A
-//! document that contains anything other than objects is invalid as a whole.
+//! Each object becomes the body of a record, as a map. Records have only an observed timestamp.
+//! Decoding stops at the first value that is not a valid object.
 //!
 //! ```alloy
 //! otelcol.encoding.jsonlog "default" {
@@ -30,19 +30,18 @@
 //! otelcol.exporter.debug "default" { }
 //! ```
 
-use std::sync::Arc;
+use std::{
+    io::{self, BufRead},
+    sync::Arc,
+};
 
-use engine::{
-    batch::{Refusal, WorkingMemory},
-    graph::{self, ComponentContext, ComponentError},
-};
+use engine::graph::{self, ComponentContext, ComponentError};
 use otelcol_shared::{
-    handler::{AuthHandler, HandlerExports, LogDecoder},
+    handler::{AuthHandler, HandlerExports, LogDecoder, RecordSink},
     json_body::{Integers, estimate_memory, parse_body, to_otlp_value},
-    log_request::LogRequestBuilder,
+    json_stream::JsonStream,
 };
-use protos::{MemoryMeter, lenient::repair_json};
-use serde_json::{Deserializer, value::RawValue};
+use protos::lenient::repair_json;
 
 use super::log_record;
 
@@ -88,51 +87,42 @@ impl graph::Component for Component {
 }
 
 impl LogDecoder for Arguments {
-    fn decode(&self, document: &[u8], memory: &mut WorkingMemory) -> Result<Vec<u8>, Refusal> {
-        if str::from_utf8(document).is_err() {
-            memory.reserve(REPAIRED_GROWTH * document.len())?;
+    fn decode(&self, document: &mut dyn BufRead, sink: &mut dyn RecordSink) -> io::Result<()> {
+        let mut stream = JsonStream::new(document)?;
+        if !self.array_mode {
+            while stream.peek()?.is_some() {
+                self.add_record(&mut stream, sink)?;
+            }
+            return Ok(());
         }
-        let text = repair_json(document);
-        let text = text.trim_start_matches('\u{feff}');
 
-        let mut request = LogRequestBuilder::default();
-        if self.array_mode {
-            let commas = text.bytes().filter(|byte| *byte == b',').count();
-            // The vector doubles when it grows.
-            memory.reserve(2 * commas * size_of::<&RawValue>())?;
-            let objects: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| {
-                Refusal::malformed(format!(
-                    "invalid JSON array: {error}; set array_mode = false for one object per line"
-                ))
-            })?;
-            for object in objects {
-                self.add_record(object, &mut request, memory)?;
-            }
-        } else {
-            for object in Deserializer::from_str(text).into_iter::<&RawValue>() {
-                self.add_record(object.map_err(invalid_json)?, &mut request, memory)?;
+        if stream.peek()? == Some(b'[') {
+            stream.for_each(*b"[]", |stream| self.add_record(stream, sink))?;
+            if stream.peek()?.is_none() {
+                return Ok(());
             }
         }
-        Ok(request.finish())
+        Err(io::Error::other(
+            "the document is not one JSON array; set array_mode = false for one object per line",
+        ))
     }
 }
 
 impl Arguments {
-    fn add_record(
-        &self,
-        object: &RawValue,
-        request: &mut LogRequestBuilder,
-        memory: &mut WorkingMemory,
-    ) -> Result<(), Refusal> {
-        let object = object.get();
-        if !object.starts_with('{') {
-            return Err(Refusal::malformed(
+    fn add_record(&self, stream: &mut JsonStream<'_>, sink: &mut dyn RecordSink) -> io::Result<()> {
+        if stream.peek()? != Some(b'{') {
+            return Err(io::Error::other(
                 "a log record is not a JSON object; check array_mode",
             ));
         }
+        let mut text = Vec::new();
+        stream.read_value(&mut text, sink)?;
+        if str::from_utf8(&text).is_err() {
+            sink.reserve(REPAIRED_GROWTH * text.len())?;
+        }
+        let object: &str = &repair_json(&text);
 
-        let parsed_bytes = object.len() + estimate_memory(object.as_bytes());
-        memory.reserve(parsed_bytes)?;
+        sink.reserve(object.len() + estimate_memory(object.as_bytes()))?;
         let json = parse_body(object).map_err(invalid_json)?;
         let integers = if self.parse_ints {
             Integers::Keep
@@ -140,14 +130,12 @@ impl Arguments {
             Integers::ToDouble
         };
         let record = log_record(to_otlp_value(json, integers));
-        memory.reserve(request.push(&record))?;
-        memory.release(parsed_bytes);
-        Ok(())
+        sink.push(&record)
     }
 }
 
-fn invalid_json(error: serde_json::Error) -> Refusal {
-    Refusal::malformed(format!("invalid JSON: {error}"))
+fn invalid_json(error: serde_json::Error) -> io::Error {
+    io::Error::other(format!("invalid JSON: {error}"))
 }
 
 #[cfg(test)]
@@ -197,7 +185,7 @@ mod tests {
             ("", "{}\n{}", "set array_mode = false"),
             ("", "[1]", "not a JSON object"),
             (SEQUENCE, "[{}]", "not a JSON object"),
-            (SEQUENCE, "{}\n{\"a\"", "line 2"),
+            (SEQUENCE, "{}\n{\"a\"", "EOF while parsing"),
         ] {
             let error = bodies(arguments, input).unwrap_err();
             assert!(error.contains(expected), "{error}");

@@ -30,25 +30,30 @@
 //! otelcol.exporter.debug "default" { }
 //! ```
 
-use std::sync::Arc;
+use std::{
+    io::{self, BufRead, Read},
+    sync::Arc,
+};
 
 use engine::{
-    batch::{Refusal, WorkingMemory},
     graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
-use otelcol_shared::{
-    handler::{AuthHandler, HandlerExports, LogDecoder},
-    log_request::LogRequestBuilder,
-};
+use otelcol_shared::handler::{AuthHandler, HandlerExports, LogDecoder, RecordSink};
 use protos::otlp::common::v1::any_value::Value;
-use regex::Regex;
+use regex::{Match, Regex};
 use support::{ArgumentError, charset::Charset};
 
 use super::log_record;
 
 /// One byte can decode to three in UTF-8.
 const DECODED_GROWTH: usize = 3;
+
+/// The least that is read at a time.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// A separator this close to the end of the text so far may continue in the next block.
+const LOOKAHEAD_BYTES: usize = 4 << 10;
 
 /// Arguments of `otelcol.encoding.text`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -122,31 +127,62 @@ struct TextDecoder {
 }
 
 impl LogDecoder for TextDecoder {
-    fn decode(&self, document: &[u8], memory: &mut WorkingMemory) -> Result<Vec<u8>, Refusal> {
-        let encoding = self.charset.encoding;
-        if !(encoding.is_ascii_compatible() && document.is_ascii()) {
-            memory.reserve(DECODED_GROWTH * document.len())?;
-        }
-        let (text, ..) = encoding.decode(document);
-
-        let mut request = LogRequestBuilder::default();
-        let mut add = |line: &str| {
-            let body = Value::StringValue(self.charset.text(line.to_owned()));
-            memory.reserve(request.push(&log_record(Some(body))))
-        };
+    fn decode(&self, document: &mut dyn BufRead, sink: &mut dyn RecordSink) -> io::Result<()> {
+        let mut decoder = self.charset.encoding.new_decoder();
+        let mut text = String::new();
         let mut start = 0;
-        for separator in self
-            .separator
-            .iter()
-            .flat_map(|regex| regex.find_iter(&text))
-        {
-            add(&text[start..separator.start()])?;
-            start = separator.end();
+        loop {
+            // Doubling keeps the repeated search of a long record linear.
+            let wanted = text.len().max(BLOCK_BYTES);
+            let mut block = Vec::new();
+            let is_last =
+                Read::take(&mut *document, wanted as u64).read_to_end(&mut block)? < wanted;
+            sink.reserve((1 + DECODED_GROWTH) * block.len())?;
+            text.reserve(
+                decoder
+                    .max_utf8_buffer_length(block.len())
+                    .unwrap_or_default(),
+            );
+            let _ = decoder.decode_to_string(&block, &mut text, is_last);
+
+            let lookahead = if is_last { 0 } else { LOOKAHEAD_BYTES };
+            while let Some(separator) = self.find_separator(&text, start)
+                && separator.end() + lookahead <= text.len()
+            {
+                self.add_record(&text[start..separator.start()], sink)?;
+                start = separator.end();
+            }
+            if is_last {
+                if start < text.len() {
+                    self.add_record(&text[start..], sink)?;
+                }
+                return Ok(());
+            }
+
+            // One character stays, because `^` and `\b` depend on it.
+            let decoded = text.floor_char_boundary(start.saturating_sub(1));
+            text = text.split_off(decoded);
+            start -= decoded;
         }
-        if start < text.len() {
-            add(&text[start..])?;
+    }
+}
+
+impl TextDecoder {
+    /// Returns the separator that ends the record at `start`.
+    fn find_separator<'t>(&self, text: &'t str, start: usize) -> Option<Match<'t>> {
+        let regex = self.separator.as_ref()?;
+        let found = regex.find_at(text, start)?;
+        if found.end() > start {
+            return Some(found);
         }
-        Ok(request.finish())
+        // An empty match, such as `\b`, at the end of the previous record.
+        let next = start + text[start..].chars().next()?.len_utf8();
+        regex.find_at(text, next)
+    }
+
+    fn add_record(&self, text: &str, sink: &mut dyn RecordSink) -> io::Result<()> {
+        let body = Value::StringValue(self.charset.text(text.to_owned()));
+        sink.push(&log_record(Some(body)))
     }
 }
 
@@ -172,6 +208,11 @@ mod tests {
                 b"a\nb\n\n\nc",
                 r#"["a\nb","c"]"#,
             ),
+            (
+                r#"unmarshaling_separator = "\\b""#,
+                b"a b",
+                r#"["a"," ","b"]"#,
+            ),
             ("encoding = \"utf16\"", b"a\0\n\0\xfc\0", r#"["a","ü"]"#),
             ("encoding = \"ibm850\"", b"\x81\n", r#"["ü"]"#),
         ] {
@@ -192,8 +233,21 @@ mod tests {
     }
 
     #[test]
-    fn empty_lines_are_charged() {
-        let error = bodies("", &vec![b'\n'; 1 << 20]).unwrap_err();
+    fn blocks_split_no_character_and_no_separator() {
+        let arguments = r#"unmarshaling_separator = "(\r?\n){2,}""#;
+        for length in BLOCK_BYTES - 10..BLOCK_BYTES {
+            let first = "x".repeat(length) + "ü";
+            let input = format!("{first}\n\n\r\nb");
+            let found = bodies(arguments, input.as_bytes()).unwrap();
+            assert!(found == format!(r#"["{first}","b"]"#), "{length}");
+        }
+    }
+
+    #[test]
+    fn memory_depends_on_the_record_and_not_on_the_document() {
+        let line = "x".repeat(1000);
+        assert!(bodies("", format!("{line}\n").repeat(2000).as_bytes()).is_ok());
+        let error = bodies("", line.repeat(2000).as_bytes()).unwrap_err();
         assert!(error.contains("bytes of memory"), "{error}");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! It reads the `.json` and `.binpb` objects of each partition once, including those compressed with
 //! gzip or zstd. `encoding` blocks add log objects in other formats, whose names must also start with
-//! `logs_`. Its position is committed with the data, so a restart continues at the next object.
+//! `logs_`. Its position is committed with the data, so a restart continues where it stopped.
 //! Changing the range, the location or the signals starts a new replay. Each node of a cluster reads
 //! the whole range, so run it on one node.
 //!
@@ -11,8 +11,13 @@
 //!
 //! Objects are read in the order of the time in their ID, or of their upload if the ID is random.
 //!
-//! An object that is corrupt, in archival storage or larger than 128 MiB is logged and skipped, and
-//! makes the component unhealthy. Alloy's `sqs` block is not supported.
+//! Objects are decoded and forwarded in pieces, so they can have any size. Only one record of an
+//! encoding, or one resource of an OTLP request, must fit in the
+//! [request maximum](topics/memory.md#requests-that-expand). Metrics are not split
+//! ahead of a [component that needs all of them](topics/memory.md#components-that-combine-data-points).
+//!
+//! An object in archival storage is skipped, and so is a corrupt one from the piece that has the error.
+//! That is logged, and makes the component unhealthy. Alloy's `sqs` block is not supported.
 //!
 //! ```alloy
 //! otelcol.receiver.awss3 "default" {
@@ -34,10 +39,15 @@
 //! ```
 
 mod download;
+mod format;
+mod pieces;
 
 use std::{collections::HashSet, ops::Range, sync::Arc, time::Duration};
 
-use engine::graph::{self, ComponentContext, ComponentError, Health, TenantRole};
+use engine::{
+    batch::MetricUnit,
+    graph::{self, ComponentContext, ComponentError, Health, TenantRole},
+};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use otelcol_shared::{
     OutputBlock,
@@ -55,13 +65,23 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use self::download::DownloadError;
+use self::{download::DownloadError, format::ObjectFormat, pieces::PieceReader};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The seed of the hash in a position records the order in which its partition is being read.
 const NAME_ORDER_SEED: u64 = 0;
 const TIME_ORDER_SEED: u64 = 1;
+
+/// The numbers of a position: the second of the partition, the hash of the last complete object, the
+/// number of skipped objects, and the hash and the forwarded units of an incomplete object.
+const POSITION_NAMES: [&str; 5] = [
+    "partition",
+    "object",
+    "skipped",
+    "partial_object",
+    "partial_units",
+];
 
 /// Arguments of `otelcol.receiver.awss3`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -199,12 +219,8 @@ impl Component {
 
     async fn replay(&self) -> Result<(), ComponentError> {
         let id = self.replay_id();
-        let positions = PositionStore::open(
-            self.ctx.services(),
-            self.ctx.id(),
-            ["partition", "object", "skipped"],
-        )
-        .await?;
+        let positions =
+            PositionStore::open(self.ctx.services(), self.ctx.id(), POSITION_NAMES).await?;
         positions.retain(|other, _| other == id);
         let position = positions.for_key(id)?;
 
@@ -246,8 +262,8 @@ impl Component {
                 self.ctx.report_no_match(message);
                 return Ok(());
             }
-            Some([.., 0]) => Health::healthy("replay is complete"),
-            Some([.., skipped]) => Health::unhealthy(format!(
+            Some([_, _, 0, ..]) => Health::healthy("replay is complete"),
+            Some([_, _, skipped, ..]) => Health::unhealthy(format!(
                 "replay is complete; objects skipped: {skipped} (see the log)"
             )),
         };
@@ -261,11 +277,11 @@ impl Component {
         &self,
         prefix: &str,
         second: u64,
-        position: &TargetPosition<3>,
+        position: &TargetPosition<5>,
     ) -> Result<(), DownloadError> {
         let budget = self.ctx.services().memory();
         let keys = download::list_keys(&self.archive, prefix, budget).await?;
-        let [_, last, mut skipped] = position.get().unwrap_or_default();
+        let [_, last, ..] = position.get().unwrap_or_default();
         let (keys, seed) = skip_replayed(keys, last);
         for key in &keys {
             let name = key.strip_prefix(prefix).unwrap_or_default();
@@ -278,32 +294,75 @@ impl Component {
             };
 
             let object = xxh3_64_with_seed(key.as_bytes(), seed);
-            let fetched =
-                download::fetch_object(&self.archive, key, signal, &self.decoders, budget);
-            let error = match fetched.await {
-                Ok((payload, reservation)) => {
-                    let attached = AttachedState {
-                        notes: position.to([second, object, skipped]),
-                        reservation,
-                        ..AttachedState::default()
+            match self
+                .read_object(key, signal, [second, object], position)
+                .await
+            {
+                Err(DownloadError::Permanent(error)) => {
+                    let [_, _, skipped, partial, _] = position.get().unwrap_or_default();
+                    let part = if partial == object {
+                        "the rest of "
+                    } else {
+                        ""
                     };
-                    let output =
-                        SourceOutput::to(&self.ctx, self.outputs.for_signal(signal).clone())
-                            .for_default_tenant();
-                    if output.forward(payload, attached).await.is_ok() {
-                        continue;
-                    }
-                    "the pipeline refused its data".to_owned()
+                    tracing::error!(component = %self.ctx.id(), %key, "skipping {part}an object: {error}");
+                    position.set([second, object, skipped + 1, 0, 0]);
                 }
-                Err(DownloadError::Permanent(error)) => error,
-                Err(error) => return Err(error),
-            };
-
-            tracing::error!(component = %self.ctx.id(), %key, "skipping an object: {error}");
-            skipped += 1;
-            position.set([second, object, skipped]);
+                result => result?,
+            }
         }
         Ok(())
+    }
+
+    /// Forwards the pieces of an object that follow the stored position.
+    async fn read_object(
+        &self,
+        key: &str,
+        signal: Signal,
+        [second, object]: [u64; 2],
+        position: &TargetPosition<5>,
+    ) -> Result<(), DownloadError> {
+        let [_, last, skipped, partial, units] = position.get().unwrap_or_default();
+        let forwarded = if partial == object { units } else { 0 };
+        let outputs = self.outputs.for_signal(signal);
+        let may_split =
+            signal != Signal::Metrics || outputs.metric_consumers().unit() != MetricUnit::Batch;
+
+        let format = ObjectFormat::from_key(key, signal, &self.decoders)?;
+        let budget = self.ctx.services().memory();
+        let chunks = download::get(&self.archive, key, &[], budget).await?;
+        let mut pieces = PieceReader::new(chunks, format, forwarded, may_split, budget);
+        let output = SourceOutput::to(&self.ctx, outputs.clone()).for_default_tenant();
+        let mut is_refused = false;
+        loop {
+            let piece = pieces.next_piece().await?;
+            let end = piece.end;
+            let position_after = |is_refused: bool| {
+                let skipped = skipped + u64::from(is_refused);
+                match end {
+                    Some(units) => [second, last, skipped, object, units],
+                    None => [second, object, skipped, 0, 0],
+                }
+            };
+
+            if let Some(payload) = piece.payload {
+                let attached = AttachedState {
+                    notes: position.to(position_after(is_refused)),
+                    reservation: Some(piece.reservation),
+                    ..AttachedState::default()
+                };
+                if Box::pin(output.forward(payload, attached)).await.is_err() {
+                    tracing::error!(component = %self.ctx.id(), %key, "skipping a piece of an object: the pipeline refused its data");
+                    is_refused = true;
+                    position.set(position_after(is_refused));
+                }
+            } else {
+                position.set(position_after(is_refused));
+            }
+            if end.is_none() {
+                return Ok(());
+            }
+        }
     }
 }
 
