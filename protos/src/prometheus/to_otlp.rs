@@ -167,6 +167,7 @@ impl<'a> ConversionState<'a> {
         origin
             .families
             .find_for_series(name)
+            .or_else(|| self.options.find_metadata(name))
             .or_else(|| request_metadata.find_for_series(name))
     }
 

@@ -104,6 +104,86 @@ service: {{pipelines: {{metrics: {{receivers: [prometheus_remote_write], exporte
     assert_eq!(invalid.await.unwrap().0, 400);
 }
 
+#[tokio::test]
+async fn both_remote_write_receivers_remember_types_across_a_reload() {
+    let mut backend = RecordingBackend::start().await;
+    let output = "output { metrics = [otelcol.exporter.otlphttp.out.input] }";
+    let port = test_support::free_address().port();
+    let config = format!(
+        r#"otelcol.receiver.prometheus_remote_write "in" {{
+            endpoint = "$A"
+            {output}
+        }}
+        prometheus.receive_http "in" {{
+            http {{
+                listen_address = "127.0.0.1"
+                listen_port    = {port}
+            }}
+            forward_to = [otelcol.receiver.prometheus.in.receiver]
+        }}
+        otelcol.receiver.prometheus "in" {{
+            {output}
+        }}
+        otelcol.exporter.otlphttp "out" {{
+            client {{
+                endpoint    = "{}"
+                compression = "none"
+            }}
+        }}"#,
+        backend.url
+    );
+    let collector = TestCollector::start("alloy", &config).await;
+    let receivers = [
+        (collector.a.clone(), "/api/v1/write"),
+        (format!("127.0.0.1:{port}"), "/api/v1/metrics/write"),
+    ];
+    let write = async |(address, path): &(String, &str), request: WriteRequest| {
+        let body = Codec::Snappy.compress(&request.encode_to_vec());
+        let headers = [("content-type", "application/x-protobuf")];
+        let response = http_request(address, Method::POST, path, &headers, body);
+        assert_eq!(response.await.unwrap().0, 204);
+    };
+
+    for receiver in &receivers {
+        let metadata = vec![MetricMetadata {
+            kind: MetricKind::Counter as i32,
+            metric_family_name: "sent_bytes".to_owned(),
+            ..MetricMetadata::default()
+        }];
+        let request = WriteRequest {
+            timeseries: Vec::new(),
+            metadata,
+        };
+        write(receiver, request).await;
+    }
+    let changed = output.replace("input]", "input, otelcol.exporter.debug.new.input]");
+    collector
+        .reload(|text| text.replace(output, &changed) + "\notelcol.exporter.debug \"new\" { }")
+        .await;
+
+    for receiver in &receivers {
+        let request = WriteRequest {
+            timeseries: vec![
+                target_series("sent_bytes", ("code", "200")),
+                target_series("orders_total", ("code", "200")),
+                target_series("errors", ("__type__", "counter")),
+                target_series("memory", ("code", "200")),
+            ],
+            metadata: Vec::new(),
+        };
+        write(receiver, request).await;
+
+        let (_, body) = backend.next_request().await;
+        assert!(!format_points(&body).concat().contains("__type__"));
+        let request = ExportMetricsServiceRequest::decode(body).unwrap();
+        let metrics = request.resource_metrics[0].scope_metrics[0].metrics.iter();
+        let is_sum: Vec<_> = metrics
+            .map(|metric| matches!(metric.data, Some(Data::Sum(_))))
+            .collect();
+        assert_eq!(is_sum, [true, true, true, false], "{receiver:?}");
+    }
+}
+
 fn protobuf_push(line: &str) -> Vec<u8> {
     let [mut entry, mut stream, mut request] = [(); 3].map(|()| Vec::new());
     write::bytes(&mut entry, 2, line.as_bytes());

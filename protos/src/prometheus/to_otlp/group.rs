@@ -165,7 +165,7 @@ pub(super) fn encode_attributes_except(
     for (name, value) in labels.iter() {
         let is_elsewhere = matches!(
             name,
-            NAME | "job" | "instance" | "__scheme__" | "__metrics_path__"
+            NAME | "job" | "instance" | "__scheme__" | "__metrics_path__" | "__type__" | "__unit__"
         ) || SCOPE_LABELS.contains(&name)
             || omits_scope_labels && name.starts_with(SCOPE_PREFIX)
             || form.bound_label() == Some(name);

@@ -1,5 +1,7 @@
 //! The settings in which Alloy's conversion and the Collector's differ.
 
+use crate::prometheus::{Families, Family};
+
 /// The resource attributes that `server.address`, `server.port` and `url.scheme` have replaced.
 pub(super) const LEGACY_ATTRIBUTES: [&str; 3] = ["net.host.name", "net.host.port", "http.scheme"];
 
@@ -21,6 +23,14 @@ pub struct ConversionOptions<'a> {
     /// a summary over several requests. Their series then become gauges, and resources get only
     /// `service.*` attributes from `job` and `instance`.
     pub is_remote_write: bool,
+    /// Metadata by the exact name of a series. It overrides that of the request.
+    pub series_metadata: Option<&'a Families>,
+}
+
+impl<'a> ConversionOptions<'a> {
+    pub(super) fn find_metadata<'n>(&self, series: &'n str) -> Option<(&'n str, &'a Family)> {
+        Some((series, self.series_metadata?.get(series)?))
+    }
 }
 
 impl Default for ConversionOptions<'_> {
@@ -32,6 +42,7 @@ impl Default for ConversionOptions<'_> {
             reads_scope_labels: false,
             trims_suffixes: false,
             is_remote_write: false,
+            series_metadata: None,
         }
     }
 }

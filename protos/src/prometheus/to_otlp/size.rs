@@ -5,7 +5,7 @@ use std::{
     hash::{BuildHasher, Hash, RandomState},
 };
 
-use super::{Origin, SCOPE_PREFIX, SeriesKey, buckets, request_metadata};
+use super::{ConversionOptions, Origin, SCOPE_PREFIX, SeriesKey, buckets, request_metadata};
 use crate::prometheus::{SeriesView, series};
 
 /// The builders and the fixed fields of each level, including spare capacity.
@@ -29,7 +29,7 @@ const COPIES: usize = 3;
 
 /// Estimates the memory that [`convert`](super::convert) needs, in bytes. Every data point repeats the
 /// labels of its series, and every resource repeats the descriptions of its metrics.
-pub fn converted_size(body: &[u8], origin: &Origin) -> usize {
+pub fn converted_size(body: &[u8], origin: &Origin, options: ConversionOptions<'_>) -> usize {
     let metadata = request_metadata(body);
     let discovered = origin
         .labels
@@ -62,6 +62,7 @@ pub fn converted_size(body: &[u8], origin: &Origin) -> usize {
 
         if seen.insert(&metric) {
             let family = origin.families.find_for_series(key.name);
+            let family = family.or_else(|| options.find_metadata(key.name));
             let family = family.or_else(|| metadata.find_for_series(key.name));
             let texts = family.map_or(0, |(_, family)| family.help.len() + family.unit.len());
             bytes = bytes.saturating_add(METRIC_BYTES + COPIES * texts);
@@ -150,7 +151,7 @@ mod tests {
     /// Checks that the estimate covers the output, and returns both sizes.
     fn estimate_and_output(writer: &SeriesWriter) -> (usize, usize) {
         let origin = Origin::default();
-        let estimate = converted_size(writer.bytes(), &origin);
+        let estimate = converted_size(writer.bytes(), &origin, ConversionOptions::default());
         let output = convert(writer.bytes(), &origin, "1").body.len();
         assert!(estimate >= 2 * output, "{estimate} for {output} bytes");
         (estimate, output)

@@ -13,6 +13,7 @@ pub mod faro;
 pub mod filelog;
 pub mod fluentforward;
 pub mod fluenthttp;
+mod generation_cache;
 pub mod googlecloudpubsub;
 mod grpc;
 pub(crate) mod hostmetrics;
@@ -41,6 +42,7 @@ pub(crate) mod postgresql;
 #[cfg(feature = "ebpf")]
 pub(crate) mod profiling;
 pub mod prometheus;
+mod prometheus_metadata;
 pub mod prometheus_remote_write;
 pub(crate) mod receiver_creator;
 pub(crate) mod redis;

@@ -28,6 +28,7 @@ type Rejected = Option<(u64, String)>;
 /// The request processing that all OTLP-producing receivers share.
 #[derive(Debug)]
 pub(super) struct RequestAdmission {
+    pub(super) ctx: ComponentContext,
     pub(super) intake: Intake,
     /// Routes data to other cluster nodes, unless clustering is disabled.
     pub(super) shard_router: Option<ShardRouter>,
@@ -89,6 +90,7 @@ impl RequestAdmission {
     /// Creates the admission for a component whose data stays on this node.
     pub(super) fn new(ctx: &ComponentContext, output: &OutputBlock) -> Self {
         Self {
+            ctx: ctx.clone(),
             intake: Intake::new(ctx),
             shard_router: None,
             outputs: output.outputs(ctx),

@@ -203,6 +203,7 @@ impl Component {
     fn admission(&self) -> RequestAdmission {
         let outputs = self.outputs();
         RequestAdmission {
+            ctx: self.ctx.clone(),
             intake: Intake::with_own_buffers(&self.ctx),
             guarded: support::tenant_admission::guard(&self.ctx, outputs.clone()),
             shard_router: self.shard_router(&outputs),

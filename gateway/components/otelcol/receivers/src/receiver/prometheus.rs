@@ -1,7 +1,8 @@
 //! Converts Prometheus series to OpenTelemetry metrics.
 //!
 //! The type of a series (a counter, part of a histogram) comes from the scraped target or from the
-//! sender's metric metadata. Without either, it is a gauge.
+//! sender's metric metadata. Without either, it is a gauge, unless it was pushed and its name ends in
+//! `_total`.
 //!
 //! ```alloy
 //! otelcol.receiver.prometheus "default" {
@@ -40,6 +41,7 @@ use support::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::conversion::ConversionArguments;
+use super::prometheus_metadata::MetadataCache;
 
 /// Arguments of `otelcol.receiver.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -60,6 +62,8 @@ pub struct Component {
     ctx: ComponentContext,
     outputs: SignalRouter,
     recent: RecentSeries,
+    /// For series that were not scraped.
+    metadata: Arc<MetadataCache>,
     conversion: ConversionArguments,
     /// Added to each resource that lacks them.
     pod_attributes: BTreeMap<String, String>,
@@ -73,6 +77,7 @@ impl graph::Component for Component {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
             recent: RecentSeries::new(&ctx),
+            metadata: ctx.reload_state(),
             ctx,
             outputs,
             conversion: arguments.conversion,
@@ -118,6 +123,7 @@ impl Component {
         let outputs = output.outputs(&ctx);
         Self {
             recent: RecentSeries::new(&ctx),
+            metadata: Arc::default(),
             ctx,
             outputs,
             conversion,
@@ -155,8 +161,13 @@ impl Component {
         let origin = batch.context.origin.take();
         let body = batch.payload.prometheus()?.body();
         let mut memory = self.ctx.working_memory(&batch);
+        let metadata = origin
+            .is_none()
+            .then(|| self.metadata.resolve(&tenant, body));
         let origin = origin.as_deref().unwrap_or(&unknown);
-        let converted = self.conversion.convert(body, origin, &mut memory)?;
+        let converted = self
+            .conversion
+            .convert(body, origin, metadata.as_ref(), &mut memory)?;
 
         let mut staged = match converted.points {
             0 => StagedWrites::nothing(),

@@ -44,6 +44,7 @@ use super::{
     clustering::{ClusteringBlock, ReceiverRouting},
     http::{HttpIngest, RouteHandler},
     http_component::{HttpComponent, HttpReceiver, check_address},
+    prometheus_metadata::MetadataCache,
 };
 
 const PATH: &str = "/api/v1/write";
@@ -98,15 +99,22 @@ impl HttpReceiver for Arguments {
 
     fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         RemoteWriteHandler {
+            caches: ingest.admission.ctx.reload_state(),
             ingest,
-            target_info: Arc::default(),
         }
     }
 }
 
+/// What earlier requests have declared about the series of later ones.
+#[derive(Default)]
+struct RequestCaches {
+    metadata: MetadataCache,
+    target_info: Mutex<TargetInfoCache>,
+}
+
 struct RemoteWriteHandler {
     ingest: HttpIngest,
-    target_info: Arc<Mutex<TargetInfoCache>>,
+    caches: Arc<RequestCaches>,
 }
 
 impl RouteHandler for RemoteWriteHandler {
@@ -153,7 +161,7 @@ impl RemoteWriteHandler {
         let translator = Arc::new(RequestTranslator {
             version,
             tenant: received.tenant().clone(),
-            target_info: self.target_info.clone(),
+            caches: self.caches.clone(),
             written: Mutex::default(),
         });
 
@@ -174,7 +182,7 @@ impl RemoteWriteHandler {
 struct RequestTranslator {
     version: Version,
     tenant: Tenant,
-    target_info: Arc<Mutex<TargetInfoCache>>,
+    caches: Arc<RequestCaches>,
     written: Mutex<Written>,
 }
 
@@ -194,20 +202,23 @@ impl RequestTranslator {
         *self.written.lock() = accepted.written;
 
         let mut series = accepted.body.map_or(Cow::Borrowed(body), Cow::Owned);
-        let known = target_info::resolve(&self.target_info, &self.tenant, &series);
+        let known = target_info::resolve(&self.caches.target_info, &self.tenant, &series);
         let known_bytes: usize = known.iter().map(|info| info.len()).sum();
         check_memory(2 * (series.len() + known_bytes) as u64)?;
         for info in known {
             series.to_mut().extend_from_slice(&info);
         }
-        let origin = Origin::default();
-        check_memory(converted_size(&series, &origin).saturating_add(series.len()) as u64)?;
+        let metadata = self.caches.metadata.resolve(&self.tenant, &series);
 
         let mut options = ConversionOptions::default();
         options.scope_name = SCOPE;
         options.scope_version = env!("CARGO_PKG_VERSION");
         options.reads_scope_labels = true;
         options.is_remote_write = true;
+        options.series_metadata = Some(&metadata);
+        let origin = Origin::default();
+        let input_bytes = series.len() + metadata.memory_size();
+        check_memory(converted_size(&series, &origin, options).saturating_add(input_bytes) as u64)?;
         let converted = convert_with(&series, &origin, options);
 
         let dropped = accepted.rejected + converted.dropped.total();

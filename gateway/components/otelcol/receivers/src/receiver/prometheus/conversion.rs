@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::batch::{Refusal, WorkingMemory};
 use protos::prometheus::{
-    Edit, LabelSet, edit, series,
+    Edit, Families, LabelSet, edit, series,
     to_otlp::{ConversionOptions, Converted, Origin, convert_with, converted_size},
 };
 
@@ -53,11 +53,11 @@ impl ConversionArguments {
         &self,
         body: &[u8],
         origin: &Origin,
+        series_metadata: Option<&Families>,
         memory: &mut WorkingMemory,
     ) -> Result<Converted, Refusal> {
         let labelled = self.set_external_labels(body, memory)?;
         let body = labelled.as_deref().unwrap_or(body);
-        memory.reserve(converted_size(body, origin))?;
 
         let legacy_attributes: Vec<_> = self
             .legacy_attributes
@@ -73,6 +73,9 @@ impl ConversionArguments {
         options.legacy_attributes = &legacy_attributes;
         options.reads_scope_labels = self.scope_attributes_from_labels;
         options.trims_suffixes = self.trim_metric_suffixes;
+        options.series_metadata = series_metadata;
+        memory.reserve(series_metadata.map_or(0, Families::memory_size))?;
+        memory.reserve(converted_size(body, origin, options))?;
         Ok(convert_with(body, origin, options))
     }
 
