@@ -163,6 +163,10 @@ async fn lines_that_0_3_0_queued_for_joining_pass_through_the_filters() {
     let components =
         file_source("DIR/a.log", "loki.process.tail") + process + &loki_write(&address, "");
     store_one_line(directory, &components, "loki.process.tail").await;
+    // 0.3.0 stored no revisions.
+    let wal = wal::Wal::open(wal::Options::new(directory.join("data"))).unwrap();
+    wal.remove_queue("revisions:loki.process.tail").unwrap();
+    wal.close();
 
     append(&directory.join("a.log"), "2 second\n more\n");
     let source = format!(
