@@ -254,9 +254,19 @@ def outage(testbed: Testbed) -> None:
     assert not any(node.ledger("dead_lettered") for node in pipeline.nodes)
 
 
+def disable_routing(node: Node) -> None:
+    """A receiver that routes sends its input to other nodes, and refuses it without quorum."""
+    node.configure(AGGREGATION, is_routing=False)
+
+
+def prepare_to_fill(node: Node) -> None:
+    disable_routing(node)
+    node.flags.append("--storage.budget=16MiB")
+
+
 def quorum(testbed: Testbed) -> None:
     """Two of three nodes crash. The third accepts input, and emits nothing until they return."""
-    pipeline = Pipeline(testbed, node_count=3)
+    pipeline = Pipeline(testbed, node_count=3, prepare=disable_routing)
     *others, survivor = sorted(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
     time.sleep(DELAY)
     for node in others:
@@ -335,7 +345,7 @@ def full_wal(testbed: Testbed) -> None:
 
 def full_owner(testbed: Testbed) -> None:
     """An owner whose WAL is full withdraws, and its totals move to the other nodes."""
-    pipeline = Pipeline(testbed, node_count=3, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    pipeline = Pipeline(testbed, node_count=3, prepare=prepare_to_fill)
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
     pipeline.aggregated.process.send_signal(signal.SIGSTOP)
     fill_wal(owner, "unmatched")
@@ -351,7 +361,7 @@ def full_owner(testbed: Testbed) -> None:
 
 def full_survivor(testbed: Testbed) -> None:
     """Input that waits for a majority fills its share of the WAL. Other series pass, and no input is lost."""
-    pipeline = Pipeline(testbed, node_count=3, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    pipeline = Pipeline(testbed, node_count=3, prepare=prepare_to_fill)
     survivor, *others = pipeline.nodes
     time.sleep(DELAY)
     for node in others:

@@ -151,7 +151,8 @@ class Node:
         self.is_ready = False
         self.configure(aggregation)
 
-    def configure(self, aggregation: str) -> None:
+    def configure(self, aggregation: str, is_routing: bool = True) -> None:
+        clustering = "" if is_routing else "clustering { enabled = false }"
         destination = "forward_to = [prometheus.remote_write.out.receiver]"
         component = f'prometheus.aggregate "test" {{\n{aggregation}\n{destination}\n}}' if aggregation else ""
         first_hop = "forward_to = [prometheus.aggregate.test.receiver]" if aggregation else destination
@@ -161,6 +162,7 @@ class Node:
                     listen_address = "127.0.0.1"
                     listen_port    = {self.write_port}
                 }}
+                {clustering}
                 {first_hop}
             }}
             otelcol.receiver.otlp "in" {{
