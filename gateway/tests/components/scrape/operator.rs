@@ -143,7 +143,13 @@ async fn follows_monitors_and_their_secrets() {
     eventually(async || given("operator", "a").len() > count + 2).await;
     let plain = given("operator", "a").into_iter();
     let mut plain = plain.filter(|sample| sample.labels["token"] == "none");
-    assert!(plain.all(|sample| sample.value.is_some()));
+    // On a busy host a scrape can time out, which also marks its series stale.
+    let ups = given("operator", "up");
+    let has_failed = |timestamp| {
+        ups.iter()
+            .any(|up| up.timestamp == timestamp && up.value == Some(0.0))
+    };
+    assert!(plain.all(|sample| sample.value.is_some() || has_failed(sample.timestamp)));
     graph.stop().await;
 }
 

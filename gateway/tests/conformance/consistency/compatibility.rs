@@ -19,7 +19,7 @@ use corten::{
 };
 use serde_json::Value;
 use syntax::{FieldKind, Schema};
-use test_support::Gateway;
+use test_support::{Gateway, eventually};
 
 use self::surface::PublicSurface;
 
@@ -218,8 +218,11 @@ async fn metrics_keep_their_names() {
     let gateway = Gateway::start(directory.path(), "loki.echo \"a\" { }", &[])
         .await
         .unwrap();
-    let (_, exposition) = gateway.get("/metrics").await.unwrap();
-    for line in exposition
+    let scrape = async || gateway.get("/metrics").await.unwrap().1;
+    // A background task registers this metric, possibly after the node is ready.
+    eventually(async || scrape().await.contains("corten_wal_writer_cpu_seconds")).await;
+    for line in scrape()
+        .await
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE "))
     {
