@@ -261,10 +261,11 @@ impl Component {
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
             self.outputs.consume(batch).await?
         };
-        transaction.commit();
         if let Some(added) = added {
+            added.wait_for_turn().await;
             added.stage(&self.ctx, &tenant, &mut staged);
         }
+        transaction.commit();
         staged.effects.add(&self.forwarded, written.items());
 
         let Dropped {

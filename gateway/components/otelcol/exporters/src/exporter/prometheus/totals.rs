@@ -16,7 +16,7 @@ use otelcol_shared::series_state::{PendingChange, SeriesLimit, TenantStates};
 use parking_lot::Mutex;
 use protos::{RunningTotals, Signal, count_items, prometheus::from_otlp::DeltaSeries};
 use support::{clock, uuid::uuid};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long a total is kept after its last delta. It is the default of `deltatocumulative`.
 const MAX_STALE: Duration = Duration::from_secs(5 * 60);
@@ -32,12 +32,22 @@ pub(super) struct DeltaTotals {
     /// The value of `collector_instance_id`.
     instance: String,
     tenants: TenantStates<RunningTotals>,
+    /// For each tenant, a token that is cancelled when its latest request has left the exporter.
+    latest: Mutex<HashMap<Tenant, CancellationToken>>,
 }
 
 /// The deltas of one request. They are rolled back unless its commit succeeds.
 pub(super) struct AddedDeltas {
     change: PendingChange<RunningTotals>,
     dropped: BTreeMap<&'static str, u64>,
+    turn: RequestTurn,
+}
+
+/// Makes concurrent requests leave in the order of their totals, because Prometheus rejects a sample
+/// that follows a newer one.
+struct RequestTurn {
+    previous: Option<CancellationToken>,
+    _own: DropGuard,
 }
 
 impl DeltaTotals {
@@ -51,6 +61,7 @@ impl DeltaTotals {
         let totals = Arc::new(Self {
             instance: ctx.services().cluster().member().unwrap_or_else(uuid),
             tenants: TenantStates::default(),
+            latest: Mutex::default(),
         });
         by_id.retain(|_, totals| totals.strong_count() > 0);
         by_id.insert(ctx.id().clone(), Arc::downgrade(&totals));
@@ -86,6 +97,7 @@ impl DeltaTotals {
         let (converted, applied) =
             totals.convert_for_prometheus(body, series, &self.instance, clock::activity_time());
         let checked = limit.check(totals.charge());
+        let turn = self.take_turn(&batch.context.tenant);
         drop(totals);
         let change = PendingChange::new(state, applied);
         checked?;
@@ -98,14 +110,34 @@ impl DeltaTotals {
         Ok(AddedDeltas {
             change,
             dropped: converted.dropped,
+            turn,
         })
+    }
+
+    fn take_turn(&self, tenant: &Tenant) -> RequestTurn {
+        let own = CancellationToken::new();
+        let mut latest = self.latest.lock();
+        latest.retain(|_, request| !request.is_cancelled());
+        RequestTurn {
+            previous: latest.insert(tenant.clone(), own.clone()),
+            _own: own.drop_guard(),
+        }
     }
 }
 
 impl AddedDeltas {
+    /// Waits until the requests with earlier totals have left the exporter.
+    pub(super) async fn wait_for_turn(&self) {
+        if let Some(previous) = &self.turn.previous {
+            previous.cancelled().await;
+        }
+    }
+
     /// Makes the deltas part of the request's commit.
     pub(super) fn stage(self, ctx: &ComponentContext, tenant: &Tenant, staged: &mut StagedWrites) {
-        let Self { change, dropped } = self;
+        let Self {
+            change, dropped, ..
+        } = self;
         staged
             .effects
             .on_commit(move |outcome| change.commit(outcome));
