@@ -82,9 +82,11 @@ mod tests {
             let mut files = Vec::new();
             walk(&directory, "", &mut files);
             for file in files {
-                let has_row = TABLE
-                    .iter()
-                    .any(|row| row.name.trim_start_matches(prefix) == file);
+                let has_row = TABLE.iter().any(|row| {
+                    let name = row.name.trim_start_matches(prefix);
+                    // The writer of an orphaned queue is registered in its exporter's row.
+                    name == file || (row.has_orphan() && file.strip_suffix(".orphan") == Some(name))
+                });
                 assert!(has_row, "{file} in {} has no row", directory.display());
             }
         }
