@@ -7,6 +7,7 @@
 pub(crate) mod backend_account;
 mod budget;
 pub mod columns;
+mod commit_order;
 mod consumer;
 mod effects;
 mod fifo_cache;
@@ -36,6 +37,8 @@ mod weights;
 mod working_memory;
 
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
+pub(crate) use commit_order::wait_for_turns;
+pub use commit_order::{CommitOrder, CommitTurn};
 pub use compression::{Codec, CodecError};
 pub use consumer::{
     ConsumeFuture, Consumer, OnFull, QueueRole, Refusal, RefusalCause, RefusalKind, StagedWrites,

@@ -7,7 +7,7 @@
 
 use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, CommitEffects, MemoryReservation, MetricUnit, QueueKey};
+use super::{Batch, CommitEffects, CommitTurn, MemoryReservation, MetricUnit, QueueKey};
 
 /// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,6 +75,8 @@ pub struct StagedWrites {
     pub under_way: Vec<Arc<()>>,
     /// The memory of the records, which stays reserved until they are committed.
     pub reservations: Vec<Arc<MemoryReservation>>,
+    /// The request's positions among concurrent requests that changed the same running totals.
+    pub turns: Vec<CommitTurn>,
 }
 
 /// The role of a queue that is not a destination itself.
@@ -130,6 +132,7 @@ impl StagedWrites {
         self.roles.extend(other.roles);
         self.under_way.extend(other.under_way);
         self.reservations.extend(other.reservations);
+        self.turns.extend(other.turns);
     }
 
     /// Adds the writes for other items of the same batch, so rejections add up.

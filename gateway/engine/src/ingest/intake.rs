@@ -15,9 +15,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::dedup;
 use crate::{
     batch::{
-        Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, QueueLocation,
-        Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant, copy_marks,
-        unmarked_attributes,
+        Batch, CommitEffects, CommitTurn, Consumer, DroppedItems, OnFull, Payload, QueueKey,
+        QueueLocation, Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
+        copy_marks, unmarked_attributes, wait_for_turns,
     },
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
@@ -541,6 +541,10 @@ impl Intake {
             self.services.fan_out().record(&staged);
         }
 
+        // Only the first attempt holds the turns, so a full queue does not delay later requests.
+        let mut turns = std::mem::take(&mut staged.turns);
+        wait_for_turns(&turns).await;
+
         let mut skipped: Vec<String> = Vec::new();
         // The WAL does not report whose share is full, so droppable records are then written last.
         let mut defers_droppable = false;
@@ -560,8 +564,9 @@ impl Intake {
                 names.filter(|queue| is_remaining(queue)).collect()
             };
 
+            let turns = std::mem::take(&mut turns);
             match self
-                .write(key, appends, counts.clone(), shares_buffer)
+                .write(key, appends, counts.clone(), shares_buffer, turns)
                 .await
             {
                 // Retry without the full queue if its policy allows that, or if the source cannot wait
@@ -715,7 +720,10 @@ impl Intake {
         for &queue in queues {
             let appends =
                 combine_appends(staged, |name| name == queue || checkpoint.contains(name));
-            match self.write(None, appends, counts.clone(), false).await {
+            match self
+                .write(None, appends, counts.clone(), false, Vec::new())
+                .await
+            {
                 // The source's counts and checkpoint go with the first commit that succeeds.
                 Ok(_) => {
                     counts.clear();
@@ -769,6 +777,7 @@ impl Intake {
         appends: Vec<wal::Append>,
         counts: Vec<(wal::PersistentCounter, u64)>,
         shares_buffer: bool,
+        turns: Vec<CommitTurn>,
     ) -> Result<wal::Committed, wal::CommitError> {
         if appends.is_empty() {
             for (counter, items) in counts {
@@ -779,14 +788,21 @@ impl Intake {
 
         let wal = self.services.wal();
         match key {
-            key if shares_buffer => wal.commit_sharing(key, appends, counts).await,
-            Some(key) => wal.commit_once(key, appends, counts).await,
+            key if shares_buffer => release(turns, wal.commit_sharing(key, appends, counts)).await,
+            Some(key) => release(turns, wal.commit_once(key, appends, counts)).await,
             None => {
-                let committed = wal.commit_counting(appends, counts).await;
+                let committed = release(turns, wal.commit_counting(appends, counts)).await;
                 committed.map(|()| wal::Committed::Appended)
             }
         }
     }
+}
+
+/// Ends the turns of a commit before it is awaited. The WAL has fixed its order already, and the next
+/// requests can share its fsync.
+fn release<F>(turns: Vec<CommitTurn>, submitted: F) -> F {
+    drop(turns);
+    submitted
 }
 
 /// Returns a body that the WAL can keep without wasting memory. It is copied unless it is the only

@@ -8,7 +8,7 @@ use std::{
 };
 
 use engine::{
-    batch::{Batch, BatchContext, BatchRouting, Refusal, Tenant},
+    batch::{Batch, BatchContext, BatchRouting, CommitOrder, Refusal, Tenant},
     graph::ComponentContext,
 };
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ pub struct TenantStates<S>(Mutex<HashMap<Tenant, TenantSeries<S>>>);
 #[derive(Debug, Default)]
 struct TenantSeries<S> {
     series: Arc<Mutex<S>>,
+    order: CommitOrder,
     /// The limit of the last takeover that was applied.
     stale_before: u64,
     /// The last change of a routing key that was applied.
@@ -54,6 +55,13 @@ impl<S: ExpiringState> TenantStates<S> {
             Some(state) => state.series.clone(),
             None => tenants.entry(tenant.clone()).or_default().series.clone(),
         }
+    }
+
+    /// The order of the requests that change the tenant's state. Call it while holding the result of
+    /// [`TenantStates::for_tenant`], which prevents its eviction.
+    pub fn commit_order(&self, tenant: &Tenant) -> CommitOrder {
+        let mut tenants = self.0.lock();
+        tenants.entry(tenant.clone()).or_default().order.clone()
     }
 
     /// Evicts the tenant's series that another cluster member may have processed since this node

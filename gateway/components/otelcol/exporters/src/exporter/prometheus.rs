@@ -262,7 +262,6 @@ impl Component {
             self.outputs.consume(batch).await?
         };
         if let Some(added) = added {
-            added.wait_for_turn().await;
             added.stage(&self.ctx, &tenant, &mut staged);
         }
         transaction.commit();

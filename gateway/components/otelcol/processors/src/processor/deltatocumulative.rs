@@ -154,6 +154,7 @@ impl Component {
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
         let totals = self.tenants.for_tenant(&batch.context.tenant);
+        let order = self.tenants.commit_order(&batch.context.tenant);
         let series_max = self.series_max;
         if ring_key.is_none() {
             self.tenants.forget_moved(&batch.context);
@@ -173,17 +174,19 @@ impl Component {
             series.start_with_zero(is_per_node.then_some(connectors::INSTANCE));
             let (converted, applied) = series.convert(&body, series_max, clock::activity_time());
             let checked = limit.check(series.charge());
+            let turn = order.take_turn();
             drop(series);
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
             let change = PendingChange::new(totals, applied);
-            checked.map(|()| (converted, change))
+            checked.map(|()| (converted, change, turn))
         });
-        let (converted, pending_change) = converted.await??;
+        let (converted, pending_change, turn) = converted.await??;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged
             .effects
             .on_commit(move |outcome| pending_change.commit(outcome));
+        staged.turns.push(turn);
         Ok(staged)
     }
 }

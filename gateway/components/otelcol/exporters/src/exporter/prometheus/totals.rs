@@ -9,14 +9,14 @@ use std::{
 };
 
 use engine::{
-    batch::{Batch, OtlpPayload, Refusal, StagedWrites, Tenant, WorkingMemory},
+    batch::{Batch, CommitTurn, OtlpPayload, Refusal, StagedWrites, Tenant, WorkingMemory},
     graph::ComponentContext,
 };
 use otelcol_shared::series_state::{PendingChange, SeriesLimit, TenantStates};
 use parking_lot::Mutex;
 use protos::{RunningTotals, Signal, count_items, prometheus::from_otlp::DeltaSeries};
 use support::{clock, uuid::uuid};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 /// How long a total is kept after its last delta. It is the default of `deltatocumulative`.
 const MAX_STALE: Duration = Duration::from_secs(5 * 60);
@@ -32,22 +32,13 @@ pub(super) struct DeltaTotals {
     /// The value of `collector_instance_id`.
     instance: String,
     tenants: TenantStates<RunningTotals>,
-    /// For each tenant, a token that is cancelled when its latest request has left the exporter.
-    latest: Mutex<HashMap<Tenant, CancellationToken>>,
 }
 
 /// The deltas of one request. They are rolled back unless its commit succeeds.
 pub(super) struct AddedDeltas {
     change: PendingChange<RunningTotals>,
     dropped: BTreeMap<&'static str, u64>,
-    turn: RequestTurn,
-}
-
-/// Makes concurrent requests leave in the order of their totals, because Prometheus rejects a sample
-/// that follows a newer one.
-struct RequestTurn {
-    previous: Option<CancellationToken>,
-    _own: DropGuard,
+    turn: CommitTurn,
 }
 
 impl DeltaTotals {
@@ -61,7 +52,6 @@ impl DeltaTotals {
         let totals = Arc::new(Self {
             instance: ctx.services().cluster().member().unwrap_or_else(uuid),
             tenants: TenantStates::default(),
-            latest: Mutex::default(),
         });
         by_id.retain(|_, totals| totals.strong_count() > 0);
         by_id.insert(ctx.id().clone(), Arc::downgrade(&totals));
@@ -91,13 +81,14 @@ impl DeltaTotals {
     ) -> Result<AddedDeltas, Refusal> {
         let limit = SeriesLimit::new(ctx, batch);
         let state = self.tenants.for_tenant(&batch.context.tenant);
+        let order = self.tenants.commit_order(&batch.context.tenant);
         let mut totals = state.lock();
         limit.begin(totals.charge());
         totals.set_source_hash(batch.context.source_hash);
         let (converted, applied) =
             totals.convert_for_prometheus(body, series, &self.instance, clock::activity_time());
         let checked = limit.check(totals.charge());
-        let turn = self.take_turn(&batch.context.tenant);
+        let turn = order.take_turn();
         drop(totals);
         let change = PendingChange::new(state, applied);
         checked?;
@@ -113,31 +104,17 @@ impl DeltaTotals {
             turn,
         })
     }
-
-    fn take_turn(&self, tenant: &Tenant) -> RequestTurn {
-        let own = CancellationToken::new();
-        let mut latest = self.latest.lock();
-        latest.retain(|_, request| !request.is_cancelled());
-        RequestTurn {
-            previous: latest.insert(tenant.clone(), own.clone()),
-            _own: own.drop_guard(),
-        }
-    }
 }
 
 impl AddedDeltas {
-    /// Waits until the requests with earlier totals have left the exporter.
-    pub(super) async fn wait_for_turn(&self) {
-        if let Some(previous) = &self.turn.previous {
-            previous.cancelled().await;
-        }
-    }
-
     /// Makes the deltas part of the request's commit.
     pub(super) fn stage(self, ctx: &ComponentContext, tenant: &Tenant, staged: &mut StagedWrites) {
         let Self {
-            change, dropped, ..
+            change,
+            dropped,
+            turn,
         } = self;
+        staged.turns.push(turn);
         staged
             .effects
             .on_commit(move |outcome| change.commit(outcome));
