@@ -172,7 +172,7 @@ async fn journald_resumes_at_its_cursor() {
 }
 
 #[tokio::test]
-async fn journald_reads_the_rest_of_the_previous_boot() {
+async fn journald_reads_earlier_boots() {
     let entries = |numbers: &[u8]| -> String {
         let entry = |number: &u8| {
             let cursor = format!("s=1;i={number};b=1;m=1;t=1;x=1");
@@ -183,6 +183,7 @@ async fn journald_reads_the_rest_of_the_previous_boot() {
         numbers.iter().map(entry).collect()
     };
     let bench = PipelineBench::with_log(&entries(&[1])).await;
+    fs::write(bench.path("all.log"), entries(&[0, 1])).unwrap();
     // As in systemd 250 and later, `--follow` prints only the current boot, which is `a.log`.
     let mock = r#"#!/bin/sh
 cd "${0%/*}"
@@ -191,15 +192,16 @@ case "$*" in *--follow*) exec tail --pid=$PPID -f a.log;; *) exec cat all.log;; 
     fs::write(bench.path("journalctl"), mock).unwrap();
     fs::set_permissions(bench.path("journalctl"), fs::Permissions::from_mode(0o755)).unwrap();
 
-    let gateway = bench.start_collector("journald: {}", &["logs"]).await;
-    bench.expect(&["entry 1"]).await;
+    let receiver = "journald: {start_at: beginning}";
+    let gateway = bench.start_collector(receiver, &["logs"]).await;
+    bench.expect(&["entry 0", "entry 1"]).await;
     gateway.end().await.unwrap();
 
     fs::write(bench.path("all.log"), entries(&[1, 2, 3])).unwrap();
     fs::write(bench.path("a.log"), entries(&[3, 4])).unwrap();
-    let _gateway = bench.start_collector("journald: {}", &["logs"]).await;
+    let _gateway = bench.start_collector(receiver, &["logs"]).await;
     let received = bench.expect(&["entry 2", "entry 3", "entry 4"]).await;
-    assert_eq!(received.matches("\"entry ").count(), 4);
+    assert_eq!(received.matches("\"entry ").count(), 5);
 }
 
 #[tokio::test]

@@ -102,7 +102,7 @@ pub struct Arguments {
     /// The lowest priority to read, or a range such as `"emerg..err"`.
     #[attr(default = "info")]
     priority: String,
-    /// Where to start when the component first runs: `"end"` or `"beginning"`.
+    /// Where to start when the component first runs: `"end"`, or `"beginning"`, which includes earlier boots.
     #[attr(default = StartAt::End)]
     start_at: StartAt,
     /// The systemd units to read. By default, all are read.
@@ -174,16 +174,18 @@ impl Arguments {
         }
         for (flag, is_set) in [
             ("--all", self.all.unwrap_or(true)),
-            ("--dmesg", self.dmesg),
-            // `--dmesg` omits earlier boots too.
-            ("--boot=all", self.dmesg && mode == ReadMode::CatchUp),
             ("--follow", mode == ReadMode::Follow),
             ("--merge", self.merge),
         ] {
             command.args(is_set.then_some(flag));
         }
+        // `--dmesg` omits earlier boots too, and systemd before 242 has no `--boot=all`.
+        let kernel = self.dmesg.then_some("_TRANSPORT=kernel");
+        command.args(kernel);
         for (index, fields) in self.matches.iter().enumerate() {
-            command.args((index > 0).then_some("+"));
+            if index > 0 {
+                command.arg("+").args(kernel);
+            }
             command.args(fields.iter().map(|(name, value)| format!("{name}={value}")));
         }
 
@@ -222,19 +224,15 @@ impl graph::Component for Component {
         // The clock may have been ahead at the first run.
         let now = clock::nanoseconds() / 1000;
         let first_run = saved_time.get().map_or(now, |[time, ..]| now.min(time));
-        let is_resuming = position.get().is_some()
-            || saved_time.get().is_some() && self.arguments.start_at == StartAt::End;
         saved_time.set([first_run; 8]);
 
         let reading = async {
-            if is_resuming {
-                let (status, last_error) = self
-                    .run_journalctl(&position, first_run, ReadMode::CatchUp)
-                    .await?;
-                let has_no_match = self.arguments.grep.is_some() && status.code() == Some(1);
-                if !status.success() && !has_no_match {
-                    return Ok((status, last_error));
-                }
+            let (status, last_error) = self
+                .run_journalctl(&position, first_run, ReadMode::CatchUp)
+                .await?;
+            let has_no_match = self.arguments.grep.is_some() && status.code() == Some(1);
+            if !status.success() && !has_no_match {
+                return Ok((status, last_error));
             }
             self.run_journalctl(&position, first_run, ReadMode::Follow)
                 .await
