@@ -6,12 +6,14 @@
 
 mod approximations;
 mod condition;
+mod field_types;
 mod remap;
 mod sinks;
 mod sources;
 mod transforms;
 mod vrl;
 mod wildcards;
+mod word_classes;
 
 use std::collections::BTreeSet;
 
@@ -167,6 +169,17 @@ impl<'a> VectorTopology<'a> {
             transforms::visit_used_fields(&transform.value, &mut |path| {
                 read.insert(path.to_owned());
             });
+        }
+        let programs = self
+            .transforms
+            .iter()
+            .filter_map(|it| it.value.get("source"));
+        let copies: Vec<_> = programs.flat_map(remap::copied_types).collect();
+        while let Some((_, origin)) = copies
+            .iter()
+            .find(|(target, origin)| read.contains(target) && !read.contains(origin))
+        {
+            read.insert(origin.clone());
         }
         // The message is the log line, not a label.
         read.remove("message");

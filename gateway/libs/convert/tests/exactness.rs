@@ -321,12 +321,15 @@ fn filters_that_are_not_converted_do_not_run() {
     let source = |settings: &str| format!("sources: {{a: {{{settings}}}}}");
     for (file, cause) in [
         (
-            vector("type: filter, condition: '.code == 500'", TEXT_SINK),
-            "as strings",
+            vector(
+                "type: filter, condition: 'includes([1, true], .a)'",
+                TEXT_SINK,
+            ),
+            "no exact equivalent",
         ),
         (
             vector(
-                r#"type: filter, condition: "match(.message, r'\\w')""#,
+                r#"type: filter, condition: "match(.message, r'\\B')""#,
                 TEXT_SINK,
             ),
             "ASCII",
@@ -396,6 +399,23 @@ fn filters_that_are_not_converted_do_not_run() {
 
     let view = "service: {telemetry: {metrics: {views: [{stream: {aggregation: {drop: }}}]}}}";
     check_error(Format::Otelcol, view, "a view that drops");
+}
+
+#[test]
+fn vector_conditions_keep_the_types_of_fields() {
+    let parse = "type: remap, source: 'line = parse_json!(.message); .code = line.status'";
+    let filter = "type: filter, condition: '.code == 500'";
+    let transforms = format!("{parse}}}\n  next: {{inputs: [step], {filter}");
+    let source = vector(&transforms, TEXT_SINK);
+    let conversion = convert(Format::Vector, &source, &[], |_| true);
+    let text = conversion.accepted(false).unwrap();
+    for expected in [
+        "type(status)",
+        "or .line_status__type",
+        "toString .code__type",
+    ] {
+        assert!(text.contains(expected), "{expected} in {text}");
+    }
 }
 
 #[test]

@@ -66,7 +66,7 @@ impl ProgramEffects {
             value.and_then(dialect_difference)
         };
 
-        if matches!(value, Some(VrlExpr::Literal(_))) {
+        if matches!(value, Some(VrlExpr::Literal(..))) {
             self.constants.extend(target.cloned());
         }
         self.changed.extend(target.cloned());
@@ -81,7 +81,7 @@ fn affects_output(path: &str, read: &BTreeSet<String>) -> bool {
     matches!(path, "" | "timestamp") || read.iter().any(|it| it == path || it.starts_with(&parent))
 }
 
-fn is_from_source(path: &str) -> bool {
+pub(super) fn is_from_source(path: &str) -> bool {
     path == "message" || SOURCE_FIELDS.contains(&path) || path.starts_with("kubernetes.")
 }
 
@@ -102,6 +102,6 @@ pub(super) fn dialect_difference(value: &VrlExpr) -> Option<&'static str> {
         VrlExpr::Binary(left, _, right) => {
             dialect_difference(left).or_else(|| dialect_difference(right))
         }
-        VrlExpr::Literal(_) | VrlExpr::Field(_) | VrlExpr::Variable(_) => None,
+        VrlExpr::Literal(..) | VrlExpr::Field(_) | VrlExpr::Variable(_) => None,
     }
 }

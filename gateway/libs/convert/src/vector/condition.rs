@@ -1,6 +1,10 @@
-//! Converts VRL conditions and values to Go template expressions. Values are compared as strings.
+//! Converts VRL conditions and values to Go template expressions.
 
-use super::vrl::VrlExpr;
+use super::{
+    field_types,
+    vrl::{self, VrlExpr},
+    word_classes,
+};
 use crate::{body::quote, events::extracted_name};
 
 /// Fields that every event of their source has.
@@ -13,32 +17,36 @@ const ALWAYS_SET: [&str; 6] = [
     "kubernetes.pod_namespace",
 ];
 
+/// Parses a condition, and spells out the types and character classes that VRL implies.
+pub(super) fn parse(text: &str) -> Option<VrlExpr> {
+    let mut condition = vrl::parse_condition(text)?;
+    rewrite_patterns(&mut condition);
+    field_types::add_type_tests(condition)
+}
+
+fn rewrite_patterns(term: &mut VrlExpr) {
+    match term {
+        VrlExpr::Pattern(pattern) => *pattern = word_classes::to_unicode(pattern),
+        VrlExpr::Call(_, values) => values.iter_mut().for_each(rewrite_patterns),
+        VrlExpr::Not(inner) => rewrite_patterns(inner),
+        VrlExpr::Binary(left, _, right) => {
+            rewrite_patterns(left);
+            rewrite_patterns(right);
+        }
+        _ => {}
+    }
+}
+
 /// Converts a condition. Returns `None` if no template is equivalent.
 pub(super) fn to_template(condition: &VrlExpr) -> Option<String> {
     convert_term(condition, true)
-}
-
-/// Whether a condition compares with a value that could be a number or a boolean. VRL distinguishes
-/// `1` from `"1"`, and a template does not.
-pub(super) fn depends_on_types(condition: &VrlExpr) -> bool {
-    let is_typed = |value: &VrlExpr| matches!(value, VrlExpr::Literal(text) if text.parse::<f64>().is_ok() || text.parse::<bool>().is_ok());
-    match condition.bare() {
-        VrlExpr::Not(inner) => depends_on_types(inner),
-        VrlExpr::Binary(left, "&&" | "||", right) => {
-            depends_on_types(left) || depends_on_types(right)
-        }
-        VrlExpr::Binary(left, _, right) => is_typed(left) || is_typed(right),
-        VrlExpr::Call(_, arguments) => arguments.iter().any(depends_on_types),
-        VrlExpr::List(values) => values.iter().any(is_typed),
-        _ => false,
-    }
 }
 
 /// A VRL function that fails on a missing field makes the whole condition false. A template can
 /// only make that one term false, which is equivalent if `false_decides` the whole condition.
 fn convert_term(condition: &VrlExpr, false_decides: bool) -> Option<String> {
     let term = match condition.bare() {
-        VrlExpr::Literal(word) if matches!(word.as_str(), "true" | "false") => word.clone(),
+        VrlExpr::Literal(word, _) if matches!(word.as_str(), "true" | "false") => word.clone(),
         VrlExpr::Not(inner) => return Some(format!("(not {})", convert_term(inner, false)?)),
         VrlExpr::Binary(left, sign @ ("&&" | "||"), right) => {
             let is_and = *sign == "&&";
@@ -93,7 +101,11 @@ fn convert_predicate(call: &str, arguments: &[VrlExpr]) -> Option<String> {
                 .map(|other| Some(format!(" (eq {value} {})", to_operand(other)?)));
             return Some(format!("(or false{})", tests.collect::<Option<String>>()?));
         }
-        ("match", _, VrlExpr::Pattern(pattern)) => ("regexMatch", quote(pattern)),
+        ("match", _, VrlExpr::Pattern(pattern)) => {
+            // In a template, an invalid pattern silently matches nothing.
+            gocompat::regexp::search(pattern).ok()?;
+            ("regexMatch", quote(pattern))
+        }
         ("contains", ..) => ("contains", to_operand(second)?),
         ("starts_with", ..) => ("hasPrefix", to_operand(second)?),
         ("ends_with", ..) => ("hasSuffix", to_operand(second)?),
@@ -114,7 +126,7 @@ pub(super) fn value_name(path: &str) -> String {
 pub(super) fn to_operand(value: &VrlExpr) -> Option<String> {
     match value.bare() {
         // Labels cannot distinguish an empty value from a missing one.
-        VrlExpr::Literal(text) if !text.is_empty() => Some(quote(text)),
+        VrlExpr::Literal(text, _) if !text.is_empty() => Some(quote(text)),
         VrlExpr::Field(path) if path == "message" => Some(".Entry".to_owned()),
         VrlExpr::Field(path) if !path.is_empty() => {
             Some(format!("(toString .{})", extracted_name(path)))
@@ -137,7 +149,7 @@ pub(super) fn to_operand(value: &VrlExpr) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::vrl, *};
+    use super::*;
 
     #[test]
     fn only_exact_conditions_become_templates() {
@@ -148,8 +160,26 @@ mod tests {
             ),
             (
                 r#"!contains(string!(.message), "GET /") && .a.b != 1"#,
-                Some(r#"(and (not (contains "GET /" .Entry)) (ne (toString .a_b) "1"))"#),
+                Some(
+                    r#"(and (not (contains "GET /" .Entry)) (or (ne (toString .a_b) "1") (ne (toString .a_b__type) "number")))"#,
+                ),
             ),
+            (
+                r#".a == "true""#,
+                Some(r#"(and (eq (toString .a) "true") (ne (toString .a__type) "boolean"))"#),
+            ),
+            (
+                "includes([1.50], .a)",
+                Some(
+                    r#"(and (or false (eq (toString .a) "1.5")) (eq (toString .a__type) "number"))"#,
+                ),
+            ),
+            (
+                r#"to_string!(.a) == "1""#,
+                Some(r#"(eq (toString .a) "1")"#),
+            ),
+            (r#"includes([1, "a"], .a)"#, None),
+            ("match(.message, r'(?-u)a')", None),
             (
                 r#"match(.file, r'\.log$') || includes(["a"], downcase!(.x))"#,
                 Some(
@@ -165,9 +195,7 @@ mod tests {
             ("to_int!(.status) == 7", None),
             ("now() == 1", None),
         ] {
-            let found = vrl::parse_condition(condition)
-                .as_ref()
-                .and_then(to_template);
+            let found = parse(condition).as_ref().and_then(to_template);
             assert_eq!(found.as_deref(), expected, "{condition}");
         }
     }

@@ -9,7 +9,8 @@ use super::{
     VectorTopology,
     approximations::ProgramEffects,
     condition::{to_operand, value_name},
-    vrl::{self, VrlExpr, VrlStatement},
+    field_types::{copied_field, type_path, typed_field},
+    vrl::{self, LiteralType, VrlExpr, VrlStatement},
 };
 use crate::{
     body::{BlockBody, quote},
@@ -179,6 +180,18 @@ pub(super) fn assigned_variables(program: &YamlNode) -> impl Iterator<Item = Str
         })
 }
 
+/// Returns the type fields of each assignment that copies a field: the target's and the origin's.
+pub(super) fn copied_types(program: &YamlNode) -> impl Iterator<Item = (String, String)> {
+    parse_statements(program)
+        .into_iter()
+        .filter_map(|(_, statement)| match statement {
+            VrlStatement::Set(VrlExpr::Field(target), value) => {
+                Some((type_path(&target), type_path(copied_field(&value)?)))
+            }
+            _ => None,
+        })
+}
+
 /// Collects the fields that a program reads, sets or deletes, without its variables.
 pub(super) fn collect_fields(program: &YamlNode, fields: &mut Vec<String>) {
     let mut pending = Vec::new();
@@ -198,7 +211,7 @@ pub(super) fn collect_fields(program: &YamlNode, fields: &mut Vec<String>) {
             VrlExpr::Call(_, values) | VrlExpr::List(values) => pending.extend(values),
             VrlExpr::Not(inner) => pending.push(*inner),
             VrlExpr::Binary(left, _, right) => pending.extend([*left, *right]),
-            VrlExpr::Literal(_) | VrlExpr::Pattern(_) | VrlExpr::Variable(_) => {}
+            VrlExpr::Literal(..) | VrlExpr::Pattern(_) | VrlExpr::Variable(_) => {}
         }
     }
 }
@@ -219,7 +232,10 @@ impl RemapConverter<'_> {
             VrlStatement::Set(VrlExpr::Field(root), value) if root.is_empty() => {
                 self.replace_event(value)?;
             }
-            VrlStatement::Set(VrlExpr::Field(target), value) => self.set(target, value.bare())?,
+            VrlStatement::Set(VrlExpr::Field(target), value) => {
+                self.set_type(target, value);
+                self.set(target, value.bare())?;
+            }
             VrlStatement::Do(VrlExpr::Call(call, arguments)) if call == "del" => {
                 let [VrlExpr::Field(path)] = arguments.as_slice() else {
                     return Err(UNSUPPORTED);
@@ -299,7 +315,8 @@ impl RemapConverter<'_> {
                     .and_then(|it| it.strip_prefix('.')),
             };
             let Some(key) = key else { continue };
-            if pattern.as_ref().is_some_and(|it| !has_group(it, key)) {
+            let is_known = typed_field(key).is_none() || call == "parse_json";
+            if !is_known || pattern.as_ref().is_some_and(|it| !has_group(it, key)) {
                 continue;
             }
 
@@ -349,7 +366,7 @@ impl RemapConverter<'_> {
                 "stage.regex"
             }
             None if call == "parse_json" => {
-                stage.set("expressions", object(events::json_path));
+                stage.set("expressions", object(json_expression));
                 "stage.json"
             }
             None => {
@@ -386,11 +403,28 @@ impl RemapConverter<'_> {
         }
     }
 
+    /// Records the type of an assigned value, if a condition depends on it.
+    fn set_type(&mut self, target: &str, value: &VrlExpr) {
+        let path = type_path(target);
+        if !self.read.contains(&path) {
+            return;
+        }
+        let template = match (value, copied_field(value)) {
+            (VrlExpr::Literal(_, kind), _) => kind.name().to_owned(),
+            (_, Some(from)) => {
+                let from = extracted_name(&type_path(from));
+                format!(r#"{{{{ or .{from} "string" }}}}"#)
+            }
+            _ => LiteralType::String.name().to_owned(),
+        };
+        events::add_field_stages(&extracted_name(&path), quote(&template), true, self.stages);
+    }
+
     fn set_timestamp(&mut self, value: &VrlExpr) -> Result<(), Inexact> {
         let VrlExpr::Call(call, arguments) = value else {
             return Err(UNSUPPORTED);
         };
-        let ("parse_timestamp", [input, VrlExpr::Literal(format)]) =
+        let ("parse_timestamp", [input, VrlExpr::Literal(format, _)]) =
             (call.as_str(), arguments.as_slice())
         else {
             return Err(UNSUPPORTED);
@@ -414,8 +448,8 @@ impl RemapConverter<'_> {
         let label = extracted_name(target);
         let is_used = self.read.contains(target);
         let template = match value {
-            VrlExpr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
-            VrlExpr::Literal(text) => self.variables.expression(text),
+            VrlExpr::Literal(text, _) if text.is_empty() && is_used => return Err(UNSUPPORTED),
+            VrlExpr::Literal(text, _) => self.variables.expression(text),
             other => {
                 let mut from = None;
                 other.paths(&mut |path| from = Some(value_name(path)));
@@ -426,7 +460,7 @@ impl RemapConverter<'_> {
         if self.read.iter().any(|path| is_below(path, target)) {
             return Err("nested fields of an assigned value are not available");
         }
-        let is_literal = matches!(value, VrlExpr::Literal(_));
+        let is_literal = matches!(value, VrlExpr::Literal(..));
         if is_used && is_literal && !self.read_here.contains(target) {
             events::add_values_stage("stage.static_labels", vec![(label, template)], self.stages);
         } else if is_used || self.encodes_fields {
@@ -443,7 +477,10 @@ impl RemapConverter<'_> {
             return Err(UNSUPPORTED);
         }
         let used = self.read.iter();
-        let used = used.filter(|other| *other == path || is_below(other, path));
+        let used = used.filter(|other| {
+            let other = typed_field(other).unwrap_or(other.as_str());
+            other == path || is_below(other, path)
+        });
         let labels: Vec<String> = used.map(|path| extracted_name(path)).collect();
         events::drop_labels(&labels, self.stages);
         if self.encodes_fields {
@@ -453,6 +490,14 @@ impl RemapConverter<'_> {
             return Err(ROLLED_BACK);
         }
         Ok(())
+    }
+}
+
+/// Returns the JMESPath expression for a key, or for its type.
+fn json_expression(key: &str) -> String {
+    match typed_field(key) {
+        Some(key) => format!("type({})", events::json_path(key)),
+        None => events::json_path(key),
     }
 }
 

@@ -90,6 +90,10 @@ pub(super) fn data_model(kind: &str) -> Option<DataModel> {
 
 /// Whether a source type has a field in Vector that its conversion does not provide.
 pub(super) fn lacks_field(kind: &str, path: &str) -> bool {
+    if let Some(field) = super::field_types::typed_field(path) {
+        // These are numbers in Vector.
+        return matches!((kind, field), ("kafka", "partition") | ("syslog", "procid"));
+    }
     let root = path.split('.').next().unwrap_or_default();
     let is_mapped = |(field, _): &(&str, &str)| {
         path == *field || (field.ends_with('.') && path.starts_with(field))

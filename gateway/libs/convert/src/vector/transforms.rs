@@ -84,7 +84,7 @@ pub(super) fn visit_used_fields(transform: &YamlNode, found: &mut dyn FnMut(&str
         .unwrap_or_default();
     let listed = listed.iter().filter_map(|route| route.get("condition"));
     for condition in routes.chain(listed).chain(transform.get("condition")) {
-        if let Some(condition) = vrl::parse_condition(text_of_condition(condition)) {
+        if let Some(condition) = condition::parse(text_of_condition(condition)) {
             fields(&condition);
         }
     }
@@ -228,7 +228,7 @@ fn convert_metric_tags(
     for (line, statement) in remap::parse_statements(&program) {
         let mut rule = BlockBody::default();
         match &statement {
-            vrl::VrlStatement::Set(target, vrl::VrlExpr::Literal(value))
+            vrl::VrlStatement::Set(target, vrl::VrlExpr::Literal(value, _))
                 if tag(target).is_some() =>
             {
                 rule.set("target_label", quote(&tag(target).unwrap_or_default()));
@@ -286,12 +286,8 @@ fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     if !matches!(node.text_of("type"), "" | "vrl") || converter.variables.affect(text) {
         return None;
     }
-    let parsed = vrl::parse_condition(text)?;
+    let parsed = condition::parse(text)?;
     let template = condition::to_template(&parsed)?;
-    if condition::depends_on_types(&parsed) {
-        let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`; check the stages that `corten convert --bypass-errors` generates";
-        converter.report.error(node.line, message);
-    }
     if let Some(reason) = approximations::dialect_difference(&parsed) {
         let message = format!("this condition is not converted exactly: {reason}");
         converter.report.error(node.line, message);

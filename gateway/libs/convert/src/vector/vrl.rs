@@ -10,7 +10,7 @@ const ABORT_ON_ERROR: &str = "!";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum VrlExpr {
     /// A string, number or boolean.
-    Literal(String),
+    Literal(String, LiteralType),
     /// A regular expression.
     Pattern(String),
     /// An event field by path, such as `kubernetes.pod_name`. The empty path is the whole event.
@@ -22,6 +22,25 @@ pub(super) enum VrlExpr {
     Not(Box<Self>),
     /// `==`, `!=`, `&&` or `||`
     Binary(Box<Self>, &'static str, Box<Self>),
+}
+
+/// The type of a literal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LiteralType {
+    String,
+    Number,
+    Boolean,
+}
+
+impl LiteralType {
+    /// The result of `type()` in JMESPath.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Number => "number",
+            Self::Boolean => "boolean",
+        }
+    }
 }
 
 /// A statement.
@@ -365,7 +384,13 @@ impl<'a> VrlParser<'a> {
         }
 
         match self.next()? {
-            VrlToken::Text(text) | VrlToken::Number(text) => Some(VrlExpr::Literal(text.clone())),
+            VrlToken::Text(text) => Some(VrlExpr::Literal(text.clone(), LiteralType::String)),
+            // Labels have the shortest notation of a number.
+            VrlToken::Number(text) if text.contains('.') => {
+                let shortest = text.parse::<f64>().ok()?.to_string();
+                Some(VrlExpr::Literal(shortest, LiteralType::Number))
+            }
+            VrlToken::Number(text) => Some(VrlExpr::Literal(text.clone(), LiteralType::Number)),
             VrlToken::Pattern(pattern) => Some(VrlExpr::Pattern(pattern.clone())),
             VrlToken::Field(path) => Some(VrlExpr::Field(path.clone())),
             VrlToken::Sign("!") => Some(VrlExpr::Not(self.value(depth + 1)?.into())),
@@ -375,7 +400,7 @@ impl<'a> VrlParser<'a> {
             }
             VrlToken::Sign("[") => Some(VrlExpr::List(self.list(depth, "]")?)),
             VrlToken::Word(word) if matches!(word.as_str(), "true" | "false") => {
-                Some(VrlExpr::Literal(word.clone()))
+                Some(VrlExpr::Literal(word.clone(), LiteralType::Boolean))
             }
             VrlToken::Word(word) if matches!(word.as_str(), "if" | "else" | "abort" | "null") => {
                 None
@@ -472,7 +497,7 @@ impl VrlExpr {
                 left.paths(found);
                 right.paths(found);
             }
-            Self::Variable(_) | Self::Literal(_) | Self::Pattern(_) => {}
+            Self::Variable(_) | Self::Literal(..) | Self::Pattern(_) => {}
         }
     }
 }
@@ -498,7 +523,10 @@ mod tests {
         let statements: Vec<_> = found.into_iter().map(|(_, statement)| statement).collect();
         assert_eq!(
             statements[0],
-            VrlStatement::Set(field("env"), VrlExpr::Literal("a\"b".to_owned()))
+            VrlStatement::Set(
+                field("env"),
+                VrlExpr::Literal("a\"b".to_owned(), LiteralType::String)
+            )
         );
         assert!(
             matches!(&statements[1], VrlStatement::Do(VrlExpr::Call(name, of)) if name == "del" && of.len() == 2)

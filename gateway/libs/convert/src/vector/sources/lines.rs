@@ -484,6 +484,7 @@ pub(super) fn convert_journald(
         .read
         .iter()
         .filter(|path| path.starts_with(|first: char| first == '_' || first.is_ascii_uppercase()))
+        .filter(|path| crate::vector::field_types::typed_field(path).is_none())
         .map(|path| {
             (
                 path.clone(),
