@@ -144,6 +144,9 @@ pub struct BatchContext {
     /// The component that submitted the batch, if there is no client that could retry it: the data is
     /// already acknowledged, or comes from a source that cannot wait.
     pub held_by: Option<Arc<str>>,
+    /// Whether the data may be from a source that can wait, also through earlier queues. It is not
+    /// stored in the WAL.
+    pub has_waiting_source: bool,
     /// A hash of the source and of the Prometheus relabel rules that the batch has passed. It is not
     /// stored in the WAL.
     pub path_hash: u64,

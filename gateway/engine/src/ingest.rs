@@ -13,7 +13,7 @@ mod router;
 mod routing_counters;
 mod split_context;
 
-pub(crate) use component_lifetime::{PROGRESS_PREFIX, remove_journal};
+pub(crate) use component_lifetime::{PROGRESS_PREFIX, WAITING_INPUT_PREFIX, remove_journal};
 pub use dedup::DEFAULT_DEDUPLICATION_WINDOW;
 pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use router::{RouterRegistration, ShardFormat, ShardRouter};

@@ -16,6 +16,7 @@ mod processor;
 mod remainder;
 mod runtime;
 mod transfer;
+mod waiting_input;
 mod worker;
 
 pub use backlog::InputBacklog;

@@ -22,6 +22,9 @@ use crate::{
 /// Precedes a queue's name in the name of its progress counter.
 pub(crate) const PROGRESS_PREFIX: &str = "counted:";
 
+/// Precedes a stateful component's ID in the name of the counter for its sources that can wait.
+pub(crate) const WAITING_INPUT_PREFIX: &str = "waiting:";
+
 /// What the WAL has of one removed component or endpoint.
 #[derive(Default)]
 struct Leftovers {
@@ -123,10 +126,14 @@ impl Services {
         }
         for counter in self.wal().counters() {
             let name = counter.name();
-            let owner = [BLOCK_HASH, crate::batch::backend_account::ACCOUNT_COUNTER]
-                .into_iter()
-                .find_map(|prefix| name.strip_prefix(prefix))
-                .or_else(|| earlier_account_owner(name));
+            let owner = [
+                BLOCK_HASH,
+                crate::batch::backend_account::ACCOUNT_COUNTER,
+                WAITING_INPUT_PREFIX,
+            ]
+            .into_iter()
+            .find_map(|prefix| name.strip_prefix(prefix))
+            .or_else(|| earlier_account_owner(name));
             if let Some(owner) = owner.or_else(|| endpoint_history_owner(name)) {
                 update(owner, &|leftovers| leftovers.counters.push(name.to_owned()));
             } else if let Some(owner) = ledger_counter_owner(name) {

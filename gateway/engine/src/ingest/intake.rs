@@ -283,6 +283,7 @@ impl Intake {
         batch.context.generation = self.gate.generation();
         batch.context.held_by =
             (self.backpressure != Backpressure::Retry).then(|| self.component.clone());
+        batch.context.has_waiting_source |= self.backpressure == Backpressure::Retry;
         // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
 

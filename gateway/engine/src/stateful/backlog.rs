@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::recent::RecentRequests;
+use super::waiting_input::WaitingInput;
 use crate::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, QueueKey, QueueLocation, QueueRole, Refusal,
@@ -63,6 +64,7 @@ pub struct InputBacklog {
     /// The WAL's capacity, and when it was measured.
     capacity: Mutex<Option<(u64, Instant)>>,
     recent: Mutex<RecentRequests>,
+    waiting: WaitingInput,
     now: fn() -> SystemTime,
 }
 
@@ -103,6 +105,7 @@ impl InputBacklog {
     /// batch.
     pub fn new(ctx: ComponentContext) -> Self {
         Self {
+            waiting: WaitingInput::new(&ctx),
             ctx,
             queues: Mutex::default(),
             charges: Mutex::default(),
@@ -414,6 +417,9 @@ impl InputBacklog {
         labels.record(&tenant, record.items);
         let queue = self.open(&QueueKey { signal, tenant }).await?;
         record.accepted_at = (self.now)();
+        if context.has_waiting_source {
+            self.waiting.record(record.accepted_at);
+        }
         let staged = self.ctx.revisions().stage(context, queue, record).await?;
         Ok(staged.with_role(&QueueRole::Backlog))
     }

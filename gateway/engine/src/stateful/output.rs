@@ -7,6 +7,7 @@ use protos::StateCharge;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::waiting_input::WaitingInput;
 use crate::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
@@ -106,6 +107,7 @@ impl Output {
 pub struct OutputPath {
     ctx: ComponentContext,
     intake: Intake,
+    waiting: WaitingInput,
     consumer: Arc<dyn Consumer>,
 }
 
@@ -114,7 +116,8 @@ impl OutputPath {
     pub fn new(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
         Self {
             ctx: ctx.clone(),
-            intake: Intake::behind_backlog(ctx).following_sources(),
+            intake: Intake::behind_backlog(ctx),
+            waiting: WaitingInput::new(ctx),
             consumer,
         }
     }
@@ -122,7 +125,7 @@ impl OutputPath {
     /// Creates the path of a connector, whose output the ledger counts as new items.
     pub fn generating(ctx: &ComponentContext, consumer: Arc<dyn Consumer>) -> Self {
         Self {
-            intake: Intake::new(ctx).transferring().following_sources(),
+            intake: Intake::new(ctx).transferring(),
             ..Self::new(ctx, consumer)
         }
     }
@@ -151,7 +154,11 @@ impl OutputPath {
         output: &mut Output,
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
-        let intake = self.intake.clone().waiting_until(stop.clone());
+        let mut intake = self.intake.clone().waiting_until(stop.clone());
+        output.context.has_waiting_source = self.waiting.is_pending(&output.context.tenant);
+        if !output.context.has_waiting_source {
+            intake = intake.following_sources();
+        }
         let current = || self.ctx.revisions().current();
         output.context.revision.get_or_insert_with(current);
         while let Some(checkpoint) = output.next_checkpoint() {

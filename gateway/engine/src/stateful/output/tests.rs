@@ -6,7 +6,7 @@ use crate::{
     delivery::record_of,
     graph::Fanout,
     services::Services,
-    stateful::Journal,
+    stateful::{InputBacklog, Journal},
     telemetry::LogHandle,
 };
 
@@ -110,6 +110,36 @@ async fn full_destination_is_skipped_only_if_no_source_can_wait() {
     );
 
     drop(receiver);
+    fixture.try_send(&mut output).await.unwrap();
+    assert_eq!(fixture.records(), [2, 1, 1]);
+}
+
+#[tokio::test]
+async fn data_of_a_removed_source_that_could_wait_skips_no_destination() {
+    let fixture = Fixture::new().await;
+    let source = |id| ComponentContext::alone(id, fixture.ctx.services().clone());
+    let scrape = source("s");
+    let _link = Fanout::new([fixture.ctx.input()]).for_component(&scrape);
+    let _scrape = Intake::new(&scrape).without_backpressure();
+
+    let backlog = InputBacklog::new(fixture.ctx.clone());
+    let batch = Batch {
+        context: BatchContext::default(),
+        payload: OtlpPayload::plain(protos::Signal::Logs, 1, Bytes::new()).into(),
+    };
+    let receiver = Intake::new(&source("r"));
+    receiver.submit(&backlog, batch).await.unwrap();
+    drop(receiver);
+
+    let mut output = fixture.output(&[1, 2]);
+    let refusal = fixture.try_send(&mut output).await.unwrap_err();
+    assert_eq!(refusal.reason, "queue_full");
+    assert!(output.context.has_waiting_source);
+
+    let queue = backlog.open(&backlog.keys()[0]).await.unwrap();
+    let mut reader = queue.reader().unwrap();
+    let entry = reader.next().await.unwrap();
+    queue.ack(entry.position, wal::Outcome::Delivered);
     fixture.try_send(&mut output).await.unwrap();
     assert_eq!(fixture.records(), [2, 1, 1]);
 }
