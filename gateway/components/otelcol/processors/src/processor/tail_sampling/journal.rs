@@ -3,8 +3,9 @@
 //!
 //! Each page of decisions is written before they are carried out, and the next page only
 //! afterwards. All pages except the last have therefore been carried out for the records read when
-//! they were written. A run may end in the middle of its last page, so the next run starts with an
-//! empty page that covers only the records that are certain.
+//! they were written. A round that has forwarded spans ends with an empty page, which the next one
+//! replaces. A run may end in the middle of its last page, so the next run starts with an empty page
+//! that covers only the records that are certain.
 //!
 //! The queue holds three other kinds of records. Their payload is empty, so versions that do not know
 //! them read each as an adopted page with no decisions:
@@ -98,6 +99,8 @@ pub(super) struct DecisionJournal {
     /// Provides the positions of written pages.
     reader: JournalReader,
     pages: VecDeque<JournalPage>,
+    /// Whether the last page only completes the one before it.
+    ends_with_completion: bool,
     /// The records with rates. A crash or an adopted WAL can leave several.
     rate_records: Vec<wal::Position>,
     /// The records with the progress of outgoing records. A crash can leave several.
@@ -140,6 +143,7 @@ impl DecisionJournal {
             reader: journal.reader()?,
             journal,
             pages: VecDeque::new(),
+            ends_with_completion: false,
             rate_records: Vec::new(),
             outgoing_records: Vec::new(),
             sent_records: Vec::new(),
@@ -243,10 +247,25 @@ impl DecisionJournal {
         let records = pages.clone().map(record).collect();
         let positions = self.append(records).await?;
         self.resumed = None;
+        if std::mem::take(&mut self.ends_with_completion)
+            && let Some(completion) = self.pages.pop_back()
+        {
+            self.reader.remove(completion.position);
+        }
 
         for (position, (read, decisions)) in positions.into_iter().zip(pages) {
             self.add(position, read, decisions.len());
         }
+        Ok(())
+    }
+
+    /// Persists that the last page, which covers the records up to `read`, has been carried out.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn complete_round(&mut self, read: wal::Position) -> Result<(), JournalError> {
+        self.record(read, &[]).await?;
+        self.ends_with_completion = true;
         Ok(())
     }
 
@@ -598,6 +617,23 @@ mod tests {
         journal.record(at(20), &[decision(2, false)]).await.unwrap();
         drop(journal);
         assert_eq!(recover(&log).await.1.done, at(10));
+    }
+
+    #[tokio::test]
+    async fn completion_of_a_round_is_recovered_and_replaced_by_the_next_page() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let (mut journal, _) = recover(&log).await;
+        for number in 1..=3 {
+            let (read, page) = (at(u64::from(number) * 10), [decision(number, true)]);
+            journal.record(read, &page).await.unwrap();
+            journal.complete_round(read).await.unwrap();
+        }
+        drop(journal);
+
+        let (journal, recovered) = recover(&log).await;
+        assert_eq!((journal.pages.len(), recovered.decisions.len()), (4, 3));
+        assert_eq!((recovered.done, recovered.undone.len()), (at(30), 0));
     }
 
     #[tokio::test]

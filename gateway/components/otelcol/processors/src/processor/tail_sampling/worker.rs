@@ -140,8 +140,6 @@ pub(super) struct SamplingWorker {
     /// Since when the next tick has been awaited.
     ticking_since: Option<Instant>,
     has_skipped_tick: bool,
-    /// Whether spans were forwarded since the last journal page.
-    carried_out: bool,
     /// This tenant's contribution to `SharedState::open`.
     counted: usize,
     /// This tenant's contribution to `SharedState::weights`.
@@ -205,7 +203,6 @@ impl SamplingWorker {
             is_round_due: false,
             ticking_since: None,
             has_skipped_tick: false,
-            carried_out: false,
             counted: 0,
             weight: 0,
             stop,
@@ -275,7 +272,6 @@ impl SamplingWorker {
     /// Whether a tick has anything to decide, store or expire.
     fn has_work(&self) -> bool {
         self.traces.len() > 0
-            || self.carried_out
             || !self.imports.is_empty()
             || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
             || self.outgoing_cursor().is_some()
@@ -382,7 +378,7 @@ impl SamplingWorker {
         let (import, mut page) = self.take_import();
         let mut due = self.traces.due(Instant::now());
         self.is_round_due = due.len() >= ROUND_TRACES || !self.imports.is_empty();
-        if due.is_empty() && !self.carried_out && import.is_none() {
+        if due.is_empty() && import.is_none() {
             return;
         }
 
@@ -409,20 +405,28 @@ impl SamplingWorker {
                 selection.add(&self.traces, *id, trace, 0);
             }
         }
-        self.carried_out = !selection.is_empty();
         self.job_traces = due.len();
 
         let (sender, journal) = (self.sender(), self.journal.clone());
         self.job.spawn(async move {
-            let mut journal = journal.lock().await;
-            match journal.record(covered, &page).await {
-                Ok(()) => journal.keep_last_page_until(read),
+            let mut locked = journal.lock().await;
+            match locked.record(covered, &page).await {
+                Ok(()) => locked.keep_last_page_until(read),
                 Err(error) => sender.common.log_journal_error(&sender.queue, &error),
             }
-            drop((journal, page));
+            drop((locked, page));
+
+            let has_spans = !selection.is_empty();
+            let failures = sender.send(selection, &SpanDestination::On).await;
+            if has_spans && !failures.has_unsent() {
+                let mut locked = journal.lock().await;
+                if let Err(error) = locked.complete_round(covered).await {
+                    sender.common.log_journal_error(&sender.queue, &error);
+                }
+            }
 
             FinishedJob {
-                failures: sender.send(selection, &SpanDestination::On).await,
+                failures,
                 traces: due,
                 owners: None,
                 import,
@@ -470,8 +474,6 @@ impl SamplingWorker {
         self.is_handing_off = false;
         let is_handoff = job.owners.is_some();
         let is_interrupted = !is_handoff && job.failures.has_unsent();
-        // No further page may mark an incomplete round as carried out.
-        self.carried_out &= !is_interrupted;
 
         let mut sent = Vec::new();
         let mut owners = job.owners.into_iter().flatten();

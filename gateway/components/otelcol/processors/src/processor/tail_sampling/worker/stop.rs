@@ -63,11 +63,7 @@ impl SamplingWorker {
         self.store_progress();
         self.progress_write.join_next().await.transpose()?;
 
-        let covered = self.covered_position();
         let mut journal = self.journal.lock().await;
-        if self.carried_out {
-            let _ = journal.record(covered, &[]).await;
-        }
         if let Some(budget) = &mut self.budget {
             budget.store_rates(&mut journal).await;
         }

@@ -304,7 +304,7 @@ async fn sampled_traces_are_forwarded_and_the_rest_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_neither_loses_nor_splits_traces() {
+async fn crash_neither_loses_splits_nor_repeats_traces() {
     let directory = tempfile::tempdir().unwrap();
     // Sample traces without errors, so that a fragment of a failed trace would be sampled by
     // mistake.
@@ -331,16 +331,11 @@ async fn crash_neither_loses_nor_splits_traces() {
     assert_eq!(fixture.forwarded(), [(2, 2)]);
     fixture.end(false).await;
 
-    // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
-    // ones never appear.
     let fixture = Fixture::new(&directory, fine);
-    wait_until("unsettled spans are read again", || fixture.open() == 2).await;
+    wait_until("unsettled spans are read again", || fixture.open() == 1).await;
     fixture.send(&[3, 4]).await;
-    wait_until("new spans are read", || fixture.open() == 3).await;
-    advance_until("it is whole", || {
-        fixture.forwarded() == [(2, 1), (3, 2), (4, 1)]
-    })
-    .await;
+    wait_until("new spans are read", || fixture.open() == 2).await;
+    advance_until("it is whole", || fixture.forwarded() == [(3, 2), (4, 1)]).await;
     wait_until("all is settled", || fixture.queue().unwrap().items == 0).await;
     fixture.end(true).await;
 
