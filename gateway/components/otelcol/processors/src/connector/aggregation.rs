@@ -1,10 +1,10 @@
 //! Shared machinery of the connectors that aggregate spans and flush metrics at an interval.
 //!
 //! Spans stay in the WAL until their metrics are durable, and the commit that stores the metrics
-//! also stores the last record they include. A crash therefore neither loses nor double-counts
-//! spans: unflushed spans are replayed into counters that restart at zero. Aggregates live in
-//! memory and survive reloads. If a reload changes the later processors, a series is exported
-//! through the new ones only after it has had new input.
+//! also stores the last record they include. After a crash, unflushed spans are replayed into
+//! counters that restart at zero. They count twice only if it has interrupted a flush of several
+//! requests. Aggregates live in memory and survive reloads. If a reload changes the later processors,
+//! a series is exported through the new ones only after it has had new input.
 
 mod component;
 mod requests;
