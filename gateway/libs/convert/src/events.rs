@@ -145,6 +145,14 @@ pub(crate) fn escape_regex(text: &str) -> String {
     escaped
 }
 
+/// Returns the `matches` of `loki.source.journal` for entries that have any of these `FIELD=value`.
+pub(crate) fn any_journal_match(matches: &[impl AsRef<str>]) -> String {
+    let matches: Vec<&str> = matches.iter().map(AsRef::as_ref).collect();
+    let groups = matches.chunk_by(|one, other| one.split('=').next() == other.split('=').next());
+    let groups: Vec<String> = groups.map(|group| group.join(" ")).collect();
+    groups.join(" + ")
+}
+
 /// Adds stages that drop the lines for which a template condition is false.
 pub(crate) fn add_filter_stages(test: &str, stages: &mut BlockBody) {
     const RESULT: &str = "wanted";

@@ -339,8 +339,11 @@ fn filters_that_are_not_converted_do_not_run() {
             "deleted field",
         ),
         (
-            source("type: journald, include_matches: {A: [b], C: [d]}"),
-            "several fields",
+            vector("type: filter, condition: '.a == \"b\"'", TEXT_SINK).replace(
+                "type: file, include: [a.log]",
+                "type: fluent, address: 'a:1'",
+            ),
+            "another layout",
         ),
         (
             source("type: journald, exclude_units: ['${A}']"),
@@ -453,6 +456,9 @@ fn vector_exclusions_are_converted() {
             "{text}"
         );
     }
+
+    let journal = convert_source("type: journald, include_matches: {A: [b, c], D: [e]}");
+    assert!(journal.contains(r#""A=bA=c+D=e""#), "{journal}");
 
     for empty in [
         "type: docker_logs, exclude_containers: []",

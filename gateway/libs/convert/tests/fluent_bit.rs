@@ -61,6 +61,16 @@ fn metrics_and_traces_reach_the_outputs_that_match_their_tags() {
 }
 
 #[test]
+fn journal_filters_keep_their_operator() {
+    for (operator, expected) in [("Or", "A=1 + B=2"), ("And", "A=1 B=2")] {
+        let text = run(&format!(
+            "[INPUT];Name systemd;Systemd_Filter A=1;Systemd_Filter B=2;Systemd_Filter_Type {operator};{LOKI}"
+        ));
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
 fn settings_convert_exactly() {
     for (input, filter, output) in [
         ("", "", ""),
@@ -143,10 +153,6 @@ fn filters_that_are_not_converted_do_not_run() {
         (
             r"[FILTER];Name modify;Match *;Remove_Regex \bkey",
             "only ASCII",
-        ),
-        (
-            "[INPUT];Name systemd;Systemd_Filter A=1;Systemd_Filter B=2",
-            "combined with AND",
         ),
         (
             "[OUTPUT];Name loki;Match *;Remove_Keys $b[0]",

@@ -94,7 +94,8 @@ pub struct Arguments {
     #[attr(default)]
     labels: BTreeMap<String, String>,
     /// Journal matches to filter by, such as `_SYSTEMD_UNIT=nginx.service PRIORITY=3`. If a field
-    /// is listed more than once, any of its values matches.
+    /// is listed more than once, any of its values matches. A `+` separates alternatives, as in
+    /// `journalctl`, which Alloy does not support.
     #[attr(default)]
     matches: String,
     /// Entries older than this are skipped when reading starts, even if they follow the saved cursor.
@@ -132,13 +133,28 @@ impl Arguments {
             let name = text.split_once('=').map(|(name, _)| name);
             name.is_some_and(|name| !name.is_empty() && name.bytes().all(is_name))
         };
-        match self.matches.split_whitespace().find(|text| !is_match(text)) {
+        let alternatives = self.alternatives();
+        if alternatives.len() > 1 && alternatives.iter().any(Vec::is_empty) {
+            let reason = "needs a FIELD=value on both sides of each +";
+            return Err(ArgumentError::new("matches", reason));
+        }
+        match alternatives
+            .concat()
+            .into_iter()
+            .find(|text| !is_match(text))
+        {
             None => Ok(()),
             Some(other) => {
                 let reason = format!("contains {other:?}, which is not of the form FIELD=value");
                 Err(ArgumentError::new("matches", reason))
             }
         }
+    }
+
+    /// The groups of matches, of which an entry must satisfy one. There is always at least one.
+    fn alternatives(&self) -> Vec<Vec<&str>> {
+        let words: Vec<&str> = self.matches.split_whitespace().collect();
+        words.split(|word| *word == "+").map(Vec::from).collect()
     }
 
     /// The Unix time of the oldest entry to read.
@@ -232,20 +248,24 @@ impl Component {
             Some(cursor) => command.arg(format!("--cursor={cursor}")),
             None => command.arg(format!("--since=@{}", oldest.as_secs())),
         };
+        let mut machine = None;
         match arguments.path.as_str() {
             // `--merge` also includes entries from remote hosts, so filter by machine ID.
             "" => {
                 let id = tokio::fs::read_to_string(MACHINE_ID).await;
                 let id = id.unwrap_or_default();
                 if has_journal(id.trim(), &JOURNALS) {
-                    command.arg(format!("_MACHINE_ID={}", id.trim()));
+                    machine = Some(format!("_MACHINE_ID={}", id.trim()));
                 }
             }
             path => {
                 command.arg(format!("--directory={path}"));
             }
         }
-        command.args(arguments.matches.split_whitespace());
+        for (index, matches) in arguments.alternatives().into_iter().enumerate() {
+            command.args((index > 0).then_some("+"));
+            command.args(machine.as_deref()).args(matches);
+        }
 
         command
             .stdin(Stdio::null())
@@ -491,7 +511,8 @@ mod tests {
             support::testing::decode::<Arguments>(&text).map(drop)
         };
         assert_eq!(check("_SYSTEMD_UNIT=nginx.service PRIORITY=3"), Ok(()));
-        for bad in ["_SYSTEMD_UNIT nginx", "--user", "a=b", "=x", "A=b + C=d"] {
+        assert_eq!(check("A=b + C=d"), Ok(()));
+        for bad in ["_SYSTEMD_UNIT nginx", "--user", "a=b", "=x", "A=b +"] {
             let error = check(bad).unwrap_err();
             assert!(error.contains("FIELD=value"), "{bad}: {error}");
         }

@@ -221,20 +221,12 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
         .into_iter()
         .map(|(_, rule)| rule)
         .collect();
-    let has_several_fields = matches
-        .windows(2)
-        .any(|pair| pair[0].split('=').next() != pair[1].split('=').next());
-    if input
-        .constant("systemd_filter_type")
-        .unwrap_or("or")
-        .eq_ignore_ascii_case("or")
-        && has_several_fields
-    {
-        input.reject(
-            "systemd_filter",
-            "different fields would be combined with AND; use one input for each field",
-        );
-    }
+    let operator = input.constant("systemd_filter_type").unwrap_or("or");
+    let matches = if operator.eq_ignore_ascii_case("or") {
+        crate::events::any_journal_match(&matches)
+    } else {
+        matches.join(" ")
+    };
 
     group.set("body", "ParseJSON(body)");
     if let Some((prefix, suffix)) = input.text("tag").and_then(|tag| tag.split_once('*')) {
@@ -255,7 +247,7 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 
     let mut body = input.arguments(&[("path", "path")]);
     body.set("format_as_json", "true");
-    body.set("matches", alloy_expression(&matches.join(" ")));
+    body.set("matches", alloy_expression(&matches));
     if is_on(input, "read_from_tail", false) {
         input.report(
             DiagnosticLevel::Inexact,

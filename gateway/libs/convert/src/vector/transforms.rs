@@ -136,6 +136,13 @@ pub(super) fn convert<'a>(
         converter.report.error(transform.line, message);
         return;
     }
+    let is_otlp = |kind| matches!(super::sources::data_model(kind), Some(DataModel::Signal(_)));
+    if (kind == "filter" || kind.ends_with("route"))
+        && vector.source_kinds(transform).into_iter().any(is_otlp)
+    {
+        let message = "conditions are not converted after a `fluent` or `opentelemetry` source, whose records have another layout; use an `otelcol.processor.filter`";
+        converter.report.error(transform.line, message);
+    }
     match (kind, form.describe()) {
         ("remap", "metrics") => convert_metric_tags(vector, converter, transform),
         ("remap", _) => convert_remap(vector, converter, transform),

@@ -463,20 +463,15 @@ pub(super) fn convert_journald(
         matches.extend(values.map(|value| format!("{}={value}", field.key)));
     }
 
-    let field_of = |one: &String| one.split('=').next().map(ToOwned::to_owned);
-    if matches.iter().map(field_of).collect::<BTreeSet<_>>().len() > 1 {
-        let message = "matches on several fields are not converted: Vector accepts an entry that \
-            has any of them, and the generated configuration requires all; use one source per \
-            field";
-        converter.report.error(source.line, message);
-    }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
     converter.report.inexact(source.line, message);
 
     if !matches.is_empty() {
         body.set(
             "matches",
-            converter.variables.expression(&matches.join(" ")),
+            converter
+                .variables
+                .expression(&events::any_journal_match(&matches)),
         );
     }
 
