@@ -111,6 +111,7 @@ pub(super) fn with_harness<T>(
         let paused_clock = PausedClock::begin();
         clock::set(begin);
         ottl::set_clock(clock::timestamp);
+        otelcol_shared::instance_id::fix_for_tests();
         let harness =
             TestHarness::build(files, stability, test_mode, wal.clone(), paused_clock).await;
         run_steps(harness?).await

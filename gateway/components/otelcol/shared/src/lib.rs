@@ -4,6 +4,7 @@ pub mod blocks;
 pub mod debug_metrics;
 pub mod decoded;
 pub mod host_env;
+pub mod instance_id;
 pub mod json_body;
 pub mod json_stream;
 pub mod log_request;

@@ -33,7 +33,7 @@ use engine::{
         SpanTransfer, StatefulProcessor, StatefulRuntime, Step, TenantStates, output_unit,
     },
 };
-use support::{clock, uuid::uuid};
+use support::clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ struct ReloadState<A: SpanAggregator> {
 impl<A: SpanAggregator> Default for ReloadState<A> {
     fn default() -> Self {
         Self {
-            instance: uuid(),
+            instance: otelcol_shared::instance_id::generate(),
             is_sharded: AtomicBool::new(false),
             tenants: Arc::default(),
         }

@@ -14,7 +14,7 @@ use otelcol_shared::{
 };
 use ottl::{ContextLevel, StatementError};
 use protos::Signal;
-use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, uuid::uuid};
+use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog};
 use syntax::{Value, value::Number};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -57,7 +57,7 @@ pub struct InstanceId(pub(super) String);
 
 impl Default for InstanceId {
     fn default() -> Self {
-        Self(uuid())
+        Self(otelcol_shared::instance_id::generate())
     }
 }
 

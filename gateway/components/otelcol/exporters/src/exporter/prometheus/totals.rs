@@ -12,10 +12,13 @@ use engine::{
     batch::{Batch, CommitTurn, OtlpPayload, Refusal, StagedWrites, Tenant, WorkingMemory},
     graph::ComponentContext,
 };
-use otelcol_shared::series_state::{PendingChange, SeriesLimit, TenantStates};
+use otelcol_shared::{
+    instance_id,
+    series_state::{PendingChange, SeriesLimit, TenantStates},
+};
 use parking_lot::Mutex;
 use protos::{RunningTotals, Signal, count_items, prometheus::from_otlp::DeltaSeries};
-use support::{clock, uuid::uuid};
+use support::clock;
 use tokio_util::sync::CancellationToken;
 
 /// How long a total is kept after its last delta. It is the default of `deltatocumulative`.
@@ -50,7 +53,11 @@ impl DeltaTotals {
             return totals;
         }
         let totals = Arc::new(Self {
-            instance: ctx.services().cluster().member().unwrap_or_else(uuid),
+            instance: ctx
+                .services()
+                .cluster()
+                .member()
+                .unwrap_or_else(instance_id::generate),
             tenants: TenantStates::default(),
         });
         by_id.retain(|_, totals| totals.strong_count() > 0);
