@@ -38,27 +38,38 @@ pub(crate) struct ItemContext<'a> {
     pub(crate) scope: InstrumentationScope,
     pub(crate) scope_attributes: JsonMap,
     pub(crate) scope_schema_url: &'a str,
-    /// When the request was accepted, in Unix nanoseconds, plus one for each earlier log record that got
-    /// this time. Unlike a clock reading, it is the same in a retry.
+    /// When the request was accepted, in Unix nanoseconds. Unlike a clock reading, it is the same in a
+    /// retry.
     accepted_at: u64,
+    /// The number of earlier log records in the request that have no time.
+    logs_without_time: u64,
 }
 
 impl ItemContext<'_> {
-    /// The timestamp, or the time of acceptance if it is not set.
+    /// The timestamp, or the time of acceptance if it is not set, which increases with each such log
+    /// record.
     pub(crate) fn time(&self, nanoseconds: u64) -> u64 {
         if nanoseconds == 0 {
-            self.accepted_at
+            self.accepted_at + self.logs_without_time
         } else {
             nanoseconds
         }
     }
 
     pub(crate) fn log_time(&self, record: &LogRecord) -> u64 {
-        match record.time_unix_nano {
-            0 => self.time(record.observed_time_unix_nano),
-            time => time,
-        }
+        self.time(own_time(record).unwrap_or_default())
     }
+
+    /// Like [`Self::log_time`], but independent of the record's position in the request. For an exporter
+    /// that makes equal times distinct itself.
+    pub(crate) fn shared_log_time(&self, record: &LogRecord) -> u64 {
+        own_time(record).unwrap_or(self.accepted_at)
+    }
+}
+
+fn own_time(record: &LogRecord) -> Option<u64> {
+    let times = [record.time_unix_nano, record.observed_time_unix_nano];
+    times.into_iter().find(|time| *time != 0)
 }
 
 /// An empty charge to the request's tenant.
@@ -98,12 +109,11 @@ pub(crate) fn for_each_item(
                 let mut lacks_time = false;
                 visit_entry(signal, entry, memory, &mut |item, memory| {
                     if let OtlpItem::Log(record) = item {
-                        lacks_time =
-                            record.time_unix_nano == 0 && record.observed_time_unix_nano == 0;
+                        lacks_time = own_time(record).is_none();
                     }
                     visit(&context, item, memory)
                 })?;
-                context.accepted_at += u64::from(lacks_time);
+                context.logs_without_time += u64::from(lacks_time);
             }
             memory.release(scope_charge);
         }

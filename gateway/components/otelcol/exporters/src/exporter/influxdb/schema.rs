@@ -63,7 +63,7 @@ pub(super) fn write_log(
 ) -> Result<(), EncodeError> {
     let mut key = traced_key(
         "logs",
-        context.log_time(record),
+        context.shared_log_time(record),
         &record.trace_id,
         &record.span_id,
     );
