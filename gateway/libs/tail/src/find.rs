@@ -540,7 +540,8 @@ impl<D: FileSystem> Tailer<D> {
         self.copy_that(position, times, now, |_| true)
     }
 
-    fn copy_that(
+    /// Like [`Self::copy`], for the oldest copy that `is_match` accepts.
+    pub(crate) fn copy_that(
         &self,
         position: &ReadPosition,
         times: RangeInclusive<u64>,
@@ -575,7 +576,7 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Finds a copy of the old contents of a file that was truncated and rewritten with the same
     /// beginning.
-    pub(crate) fn copy_of_old(
+    fn copy_of_old(
         &self,
         position: &ReadPosition,
         times: RangeInclusive<u64>,
@@ -583,11 +584,7 @@ impl<D: FileSystem> Tailer<D> {
         now: u64,
     ) -> Option<LogFile<D>> {
         self.copy_that(position, times, now, |copy| {
-            let Ok(old) = copy.text.read(position.offset, COMPARED_BYTES) else {
-                return false;
-            };
-            let new = text.read(position.offset, old.len());
-            old.is_empty() || new.is_ok_and(|new| old != new)
+            has_old_contents(copy, text, position.offset)
         })
     }
 
@@ -641,9 +638,9 @@ impl<D: FileSystem> Tailer<D> {
             None => self.open_file(&self.path, self.options.format),
         };
         let (mut text, stat) = match opened {
-            // A writer may still use a renamed file, but not a copy. Moving on from that at once saves
-            // the truncation in the position.
-            Ok((_, stat)) if stat.size == 0 && original != Some(stat.id) => {
+            // A writer may still use a renamed file. A copy or a deleted file is left at once, so that
+            // the position reveals the next rotation.
+            Ok((_, stat)) if stat.size == 0 && !is_removed && original != Some(stat.id) => {
                 return EofAction::Nothing;
             }
             Ok(opened) => opened,
@@ -787,6 +784,19 @@ impl<D: FileSystem> Tailer<D> {
             is_continuation,
         })
     }
+}
+
+/// Whether `copy` ends at `offset`, or continues differently from the file that now has `text`.
+pub(crate) fn has_old_contents<D: FileSystem>(
+    copy: &mut LogFile<D>,
+    text: &mut DecompressingReader<D>,
+    offset: u64,
+) -> bool {
+    let Ok(old) = copy.text.read(offset, COMPARED_BYTES) else {
+        return false;
+    };
+    let new = text.read(offset, old.len());
+    old.is_empty() || new.is_ok_and(|new| old != new)
 }
 
 /// Returns the offset of `position` if the file contains everything that was read up to `end`.

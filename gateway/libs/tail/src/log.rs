@@ -14,6 +14,7 @@ use encoding_rs::Encoding;
 use crate::{
     ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
     archive::DecompressingReader,
+    find::has_old_contents,
     log_file::{LogFile, ReadProgress, ReadSize},
 };
 
@@ -535,12 +536,12 @@ impl<D: FileSystem> Tailer<D> {
         };
         let position = part.position();
         let times = position.time + 1..=part.stat.modified;
-        let mut copy = self.copy_of_old(&position, times, &mut part.text, now);
-        // For a renamed file, an older file with the same beginning is not its copy.
-        if !part.is_current() {
-            copy =
-                copy.filter(|copy| copy.stat.size > position.offset || copy.text.is_compressed());
-        }
+        let is_current = part.is_current();
+        let copy = self.copy_that(&position, times, now, |copy| {
+            // For a renamed file, an older file with the same beginning is not its copy.
+            let may_be_longer = copy.stat.size > position.offset || copy.text.is_compressed();
+            (is_current || may_be_longer) && has_old_contents(copy, &mut part.text, position.offset)
+        });
         self.part = Some(part);
         if let Some(copy) = copy {
             self.enter_copy(copy);

@@ -135,6 +135,42 @@ fn copy_is_not_skipped_to_the_end_of_an_earlier_copy() {
 }
 
 #[test]
+fn empty_copy_does_not_hide_a_later_copy() {
+    let mut log = HealthCheckLog::new();
+    log.write(10);
+    log.read();
+    log.copy_and_truncate();
+    log.read();
+
+    log.copy_and_truncate();
+    log.write(5);
+    log.copy_and_truncate();
+    log.write(2);
+    log.rename();
+    log.read();
+    assert_eq!(log.agent.taken.len(), 17);
+}
+
+#[test]
+fn rotation_right_after_the_last_file_was_deleted_loses_nothing() {
+    for seed in 0..10 {
+        let mut log = HealthCheckLog::new();
+        log.random = StdRng::seed_from_u64(seed);
+        log.write(10);
+        log.rename();
+        log.read();
+        log.writer.pack(1);
+        log.agent.work(&mut log.random);
+
+        log.write(5);
+        log.copy_and_truncate();
+        log.write(2);
+        log.read();
+        assert_eq!(log.agent.taken.len(), 17, "{seed}");
+    }
+}
+
+#[test]
 fn unread_lines_of_a_truncated_log_are_reported() {
     let mut log = HealthCheckLog::new();
     log.write(100);
