@@ -10,6 +10,7 @@ use syntax::{Value, status::EvaluatedStatement};
 
 pub(super) use self::json::ComponentJson;
 use self::redaction::ValueRedactor;
+pub(super) use self::redaction::{is_credential_name, redacted_label, redacted_labels};
 use crate::graph::{Engine, NodeDetail};
 
 /// Returns the details of a component, with likely secrets hidden.

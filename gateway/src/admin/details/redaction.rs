@@ -111,12 +111,31 @@ impl ValueRedactor {
         if let Some(is_credential) = self.credential_names.get(name) {
             return *is_credential;
         }
-        let is_credential = authenticates(name) || is_secret_label(name);
+        let is_credential = is_credential_name(name);
         if self.credential_names.len() < NAMES_MAX {
             self.credential_names.insert(name.to_owned(), is_credential);
         }
         is_credential
     }
+}
+
+/// Returns labels as every page shows them.
+pub(in crate::admin) fn redacted_labels<'a>(
+    labels: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<(String, String)> {
+    labels
+        .map(|(name, value)| (document(name).into_owned(), redacted_label(name, value)))
+        .collect()
+}
+
+/// Returns the value of a label as every page shows it.
+pub(in crate::admin) fn redacted_label(name: &str, value: &str) -> String {
+    redact_string(value, is_credential_name(name)).unwrap_or_else(|| value.to_owned())
+}
+
+/// Whether a label, field or argument of this name holds a credential.
+pub(in crate::admin) fn is_credential_name(name: &str) -> bool {
+    authenticates(name) || is_secret_label(name)
 }
 
 fn redact_string(text: &str, is_secret: bool) -> Option<String> {
@@ -166,6 +185,27 @@ mod tests {
             let labels = [("__param_token", text), ("job", "a"), ("url", url.as_str())];
             Value::array([Value::capsule(Target::new(labels))])
         });
+    }
+
+    #[test]
+    fn labels_are_hidden_as_in_targets() {
+        let labels = [
+            ("__meta_consul_service_metadata_api_token", "x"),
+            ("__param_key", "x"),
+            ("job", "a"),
+            ("url", "http://me:x@host"),
+        ];
+        let shown = redacted_labels(labels.into_iter());
+        let texts: Vec<&str> = shown.iter().map(|(_, text)| text.as_str()).collect();
+        assert_eq!(texts, [HIDDEN, HIDDEN, "a", "http://me:(secret)@host"]);
+
+        let pairs = shown
+            .iter()
+            .map(|(name, text)| (name.as_str(), text.as_str()));
+        assert_eq!(
+            ValueRedactor::default().redact_target(&Target::new(labels)),
+            Some(Value::capsule(Target::new(pairs)))
+        );
     }
 
     #[test]

@@ -340,7 +340,7 @@ fn format_literal(value: &Value, depth: usize) -> Option<String> {
         }
         Value::Object(fields) => {
             let fields = fields.iter().map(|(name, value)| {
-                let value = if redact::authenticates(name) {
+                let value = if details::is_credential_name(name) {
                     text(HIDDEN)
                 } else {
                     format_literal(value, depth + 1)?
