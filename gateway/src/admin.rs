@@ -4,6 +4,7 @@
 //! It has its own listener, on loopback by default, so that clients that send telemetry cannot
 //! reach it.
 
+mod action;
 mod auth;
 mod cluster;
 mod components;
@@ -15,6 +16,7 @@ mod fleet;
 mod flow;
 mod handoff;
 mod live;
+mod live_filter;
 mod pages;
 mod pause;
 mod peer_queries;
@@ -98,13 +100,8 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
             .nest(prefix, alloy_api().merge(corten_api()))
             .route(&format!("{prefix}/-/reload"), post(reload_config)),
     };
-    let ui_routes: Router = ui_api
-        .merge(pages::router(app.clone(), prefix))
-        .layer(middleware::from_fn_with_state(
-            access_under(prefix),
-            AccessPolicy::check,
-        ))
-        .with_state(app.clone());
+    let ui_routes = pages::router(app.clone(), prefix, ui_api, access_under(prefix));
+    let ui_prefix: Arc<str> = prefix.into();
 
     corten_api()
         .merge(if has_pprof {
@@ -132,7 +129,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         // The routes above take precedence, so any prefix is valid, even one such as `/metrics`.
         .fallback_service(ui_routes)
         .layer(middleware::from_fn(move |request: Request, next: Next| {
-            csrf::check(listen, request, next)
+            csrf::check(listen, ui_prefix.clone(), request, next)
         }))
         .with_state(app)
 }

@@ -26,6 +26,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::live_filter::{FilterParameters, LiveFilter};
 use crate::{app::App, batch::Batch, graph::Tap};
 
 /// The delimiter after each message.
@@ -41,6 +42,9 @@ const DECODING_PARTS: u32 = 64;
 /// Decoding time allowed before throttling starts, enough for a few hundred batches.
 const DECODING_BURST: Duration = Duration::from_millis(100);
 
+/// Formats a batch, given the part of it that matches the filter.
+pub(super) type BatchFormatter = fn(&Batch, Option<&Batch>) -> String;
+
 static SUBSCRIBERS: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Deserialize)]
@@ -54,12 +58,18 @@ pub(super) async fn watch(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
     Query(parameters): Query<LiveParameters>,
+    Query(filter): Query<FilterParameters>,
 ) -> Response {
     let Some(share) = parse_sample_ratio(parameters.sample.as_deref()) else {
         let reason = "Invalid sample probability: sampleProb must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
-    stream_component(app, id, share, |batch| App::describe(batch) + MARK).await
+    let filter = match LiveFilter::new(&filter) {
+        Ok(filter) => filter,
+        Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
+    };
+    let text: BatchFormatter = |_, matching| matching.map(App::describe).unwrap_or_default() + MARK;
+    stream_component(app, id, share, filter, text).await
 }
 
 /// Streams the fraction `share` of a component's batches, each formatted by `text`.
@@ -67,7 +77,8 @@ pub(super) async fn stream_component(
     app: Arc<App>,
     id: String,
     share: f64,
-    text: fn(&Batch) -> String,
+    filter: LiveFilter,
+    text: BatchFormatter,
 ) -> Response {
     let refuse = |status: StatusCode, reason: String| (status, reason).into_response();
     if !app.services().live_debugging().is_allowed() {
@@ -109,6 +120,7 @@ pub(super) async fn stream_component(
         id,
         tap,
         share,
+        filter: Arc::new(filter),
         text,
         pace: DecodingThrottle(Instant::now()),
         has_missed: false,
@@ -135,7 +147,8 @@ struct LiveSubscriber {
     id: String,
     tap: Tap,
     share: f64,
-    text: fn(&Batch) -> String,
+    filter: Arc<LiveFilter>,
+    text: BatchFormatter,
     pace: DecodingThrottle,
     has_missed: bool,
     _slot: SubscriberSlot,
@@ -167,9 +180,11 @@ impl LiveSubscriber {
 
             match batch {
                 Ok(batch) if rand::random::<f64>() < self.share => {
-                    let text = self.text;
+                    let (text, filter) = (self.text, self.filter.clone());
                     let start = Instant::now();
-                    let text = engine::task::run_blocking(move || text(&batch));
+                    let text = engine::task::run_blocking(move || {
+                        text(&batch, filter.apply(&batch).as_ref())
+                    });
                     let text = text.await.ok()?;
                     self.pace.spend(start, start.elapsed());
                     return Some(text.into());

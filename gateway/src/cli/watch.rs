@@ -68,6 +68,18 @@ pub struct TapOptions {
     #[command(flatten)]
     pub node: NodeOptions,
 
+    /// Print only the items that match a Prometheus or Loki selector, such as 'up{job="shop"}'
+    #[arg(long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+
+    /// Print only the items that contain this text, in any case
+    #[arg(long, value_name = "TEXT")]
+    pub text: Option<String>,
+
+    /// Print only the batches of this tenant
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+
     /// Fraction of batches to print, from 0 to 1
     #[arg(long, default_value_t = 1.0, value_name = "FRACTION")]
     pub sample: f64,

@@ -1,6 +1,9 @@
 //! `corten tap`: streams the data passing through a component of a running gateway.
 
-use std::process::ExitCode;
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
 
 use http_body_util::BodyExt;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -30,11 +33,21 @@ pub fn tap(options: &TapOptions) -> ExitCode {
 
 async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
-    let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
+    let mut path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
+    for (name, value) in [
+        ("selector", &options.selector),
+        ("text", &options.text),
+        ("tenant", &options.tenant),
+    ] {
+        if let Some(value) = value {
+            path.push_str(&format!("&{name}={}", utf8_percent_encode(value, UNSAFE)));
+        }
+    }
     let mut body = AdminClient::new(&options.node)?.open(&path).await?;
 
     let mut texts = MessageSplitter::default();
     let mut remaining = options.count.unwrap_or(u64::MAX);
+    let mut is_first = true;
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|error| format!("lost the connection to the gateway: {error}"))?;
@@ -42,6 +55,12 @@ async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
             continue;
         };
         for text in texts.add(&data)? {
+            if std::mem::take(&mut is_first) && text.is_empty() {
+                let _ = writeln!(io::stderr(), "data is flowing, but nothing matches yet");
+            }
+            if text.is_empty() {
+                continue;
+            }
             let text = if options.json {
                 format!(
                     "{}\n",
@@ -58,7 +77,7 @@ async fn stream_batches(options: &TapOptions) -> Result<(), CommandError> {
     }
 
     Err(format!(
-        "{} was removed, or live debugging was disabled",
+        "the stream ended: the gateway stopped, {} was removed, or live debugging was disabled",
         options.component
     )
     .into())

@@ -70,59 +70,108 @@ const BATCHES_MAX = 100;
 // Debounce delay for validation, in milliseconds.
 const VALIDATION_DELAY = 400;
 
+// The delay before the live view reconnects, in milliseconds.
+const RECONNECT_DELAY = 2000;
+
+// Whether a displayed item matches a selector that the server has parsed.
+function isSelected(item, { matchers, words, lines }) {
+  const labels = [...item.querySelectorAll(".label")].map((label) => label.textContent.split(/=(.*)/s, 2));
+  if (item.matches(".sample")) labels.push(["__name__", item.querySelector("b").textContent]);
+  const line = (item.querySelector(".line") ?? item).textContent;
+  function accepts({ operator, operand }, values, isWhole) {
+    const isMatch = (value) => operator.endsWith("~") ? new RegExp(isWhole ? `^(?:${operand})$` : operand, "s").test(value)
+      : isWhole ? value === operand : value.includes(operand);
+    return (values.length ? values : [""]).some(isMatch) !== operator.startsWith("!");
+  }
+  const valuesOf = (wanted) => labels.filter(([name]) => [name, name.replace(/\W/g, "_")].includes(wanted)).map(([, value]) => value);
+  try {
+    return matchers.every(([name, test]) => accepts(test, valuesOf(name), true))
+      && words.every((word) => labels.some(([name, value]) => name === word || value === word || value.startsWith(word + ":")))
+      && lines.every((test) => accepts(test, [line], false));
+  } catch {
+    // The regular expression uses syntax that only the server supports.
+    return false;
+  }
+}
+
 async function watch(form) {
   const list = document.getElementById("batches"), status = document.getElementById("watched");
   const { text, label, tenant, share, pause } = form.elements;
-  let seen = 0, reading;
+  let seen = 0, matched = 0, reading, timer;
 
-  // Hides the items of a batch that do not match the filters.
-  function choose(batch) {
-    const [words, pair, owner] = [text, label, tenant].map((input) => input.value.trim().toLowerCase());
-    const matches = (item) => item.textContent.toLowerCase().includes(words)
-      && (!pair || [...item.querySelectorAll(".label")].some((one) => one.textContent.toLowerCase().startsWith(pair)));
-    const items = [...batch.querySelectorAll(".item")];
-    for (const item of items) item.hidden = !matches(item);
-    batch.hidden = !batch.dataset.tenant.toLowerCase().includes(owner) || items.every((item) => item.hidden);
+  // The server filters new batches. This applies a changed filter to those that are already shown.
+  function filterShown(selector) {
+    const words = text.value.trim().toLowerCase(), owner = tenant.value.trim();
+    for (const batch of list.children) {
+      const items = [...batch.querySelectorAll(".item")];
+      for (const item of items) item.hidden = !item.textContent.toLowerCase().includes(words) || !isSelected(item, selector);
+      batch.hidden = owner !== "" && batch.dataset.tenant !== owner || items.every((item) => item.hidden);
+    }
   }
-  form.addEventListener("input", () => [...list.children].forEach(choose));
+
+  function readAfter(delay) {
+    clearTimeout(timer);
+    timer = setTimeout(read, delay);
+  }
+
+  form.addEventListener("input", () => readAfter(VALIDATION_DELAY));
+  form.addEventListener("submit", (event) => event.preventDefault());
   pause.addEventListener("click", () => {
     const paused = pause.getAttribute("aria-pressed") !== "true";
     pause.setAttribute("aria-pressed", paused);
     pause.textContent = paused ? "Resume" : "Pause";
   });
-  share.addEventListener("change", () => read());
-  form.addEventListener("submit", (event) => event.preventDefault());
+
+  function showStatus() {
+    const shown = list.querySelectorAll(":scope > :not([hidden])").length;
+    if (seen && !matched) status.textContent = `Batches received: ${seen}. Nothing in them matches the filter.`;
+    else if (seen) status.textContent = `Batches received: ${seen}. Showing the last ${shown}, newest first.`;
+    else status.textContent = list.children.length && !shown ? "Nothing matches the filter. Waiting for data." : "Waiting for data.";
+  }
 
   function show(line) {
+    const fragment = JSON.parse(line);
     seen++;
+    if (fragment) matched++;
     if (pause.getAttribute("aria-pressed") === "true") return;
-    const batch = new DOMParser().parseFromString(JSON.parse(line), "text/html").body.firstElementChild;
-    choose(batch);
-    if (batch.dataset.tenant) tenant.hidden = false;
-    list.prepend(batch);
-    markScrollable();
-    while (list.children.length > BATCHES_MAX) list.lastChild.remove();
-    status.textContent = `Batches received: ${seen}. Showing the last ${list.children.length}, newest first.`;
+    if (fragment) {
+      const batch = new DOMParser().parseFromString(fragment, "text/html").body.firstElementChild;
+      if (batch.dataset.tenant) tenant.hidden = false;
+      list.prepend(batch);
+      markScrollable();
+      while (list.children.length > BATCHES_MAX) list.lastChild.remove();
+    }
+    showStatus();
   }
 
   async function read() {
     reading?.abort();
     const mine = reading = new AbortController();
+    const query = new URLSearchParams({ share: share.value, selector: label.value, text: text.value, tenant: tenant.value });
+    let message = "The connection was lost. Reconnecting.";
     try {
-      const response = await fetch(form.dataset.stream + "?share=" + share.value, { signal: mine.signal });
-      if (!response.ok) throw new Error(await response.text());
-      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-      for (let rest = ""; ;) {
-        const { done, value } = await reader.read();
-        if (done) break;
-        const texts = (rest + value).split("\n");
-        rest = texts.pop();
-        texts.forEach(show);
+      const response = await fetch(`${form.dataset.stream}?${query}`, { signal: mine.signal });
+      if (response.ok) {
+        seen = matched = 0;
+        filterShown(JSON.parse(decodeURIComponent(response.headers.get("Corten-Selector"))));
+        showStatus();
+        const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+        for (let rest = ""; ;) {
+          const { done, value } = await reader.read();
+          if (done) break;
+          const texts = (rest + value).split("\n");
+          rest = texts.pop();
+          texts.forEach(show);
+        }
+      } else {
+        message = `Cannot stream data: ${await response.text()}`;
       }
-      status.textContent = "The component was removed, or live debugging was disabled.";
-    } catch (error) {
-      if (!mine.signal.aborted) status.textContent = `Cannot stream data: ${error.message}`;
+    } catch {
+      // The node is unreachable, or a newer request has replaced this one.
     }
+    if (mine.signal.aborted) return;
+    status.textContent = message;
+    readAfter(RECONNECT_DELAY);
   }
   read();
 }

@@ -18,9 +18,11 @@ pub struct BatchView {
     pub tenant: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// The number of log records, samples, profiles or spans.
+    /// The number of log records, samples, profiles or spans that match the filter.
     pub items: u64,
-    /// The first items of the batch.
+    /// Their number before filtering.
+    pub total_items: u64,
+    /// The first matching items.
     pub content: BatchContent,
 }
 
@@ -129,6 +131,7 @@ impl BatchView {
                 p.note {
                     (units::clock(self.at)) " · " (units::items(self.items, &self.signal))
                     @if !self.tenant.is_empty() { " of " (self.tenant) }
+                    @if self.items < self.total_items { ", filtered from " (units::whole(self.total_items)) }
                     @if shown > 0 && shown < self.items { ", showing the first " (units::whole(shown)) }
                 }
                 @match &self.content {
@@ -187,6 +190,7 @@ mod tests {
             tenant: "\"a".into(),
             signal: "logs".into(),
             items: 3,
+            total_items: 9,
             content: BatchContent::Lines(vec![line]),
         };
         let item = batch.render();
@@ -195,6 +199,7 @@ mod tests {
             "app=&lt;b&gt;",
             "data-tenant=\"&quot;a\"",
             "3 log records",
+            "filtered from 9",
             "the first 1",
             "00:00:01.500",
         ] {

@@ -28,32 +28,35 @@ pub struct LivePage {
     pub targets: Option<MatchingTargets>,
 }
 
-/// The first targets that match all search terms. The server filters them, because the browser only
+/// The first targets that match a search. The server filters them, because the browser only
 /// has those that are shown.
 #[derive(Clone, Debug)]
 pub struct MatchingTargets {
     shown: Vec<Labels>,
     count: usize,
     search: String,
+    /// Why the search is invalid, or empty.
+    error: String,
 }
 
 impl MatchingTargets {
-    /// Searches `targets`, and keeps only those that the page shows.
-    pub fn new(targets: impl IntoIterator<Item = Labels>, search: &str) -> Self {
-        let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-        let is_match = |target: &Labels| {
-            let labels = target
-                .iter()
-                .flat_map(|(name, value)| [name.as_str(), "=", value.as_str(), " "]);
-            let text = labels.collect::<String>().to_lowercase();
-            terms.iter().all(|word| text.contains(word))
-        };
-        let mut matches = targets.into_iter().filter(is_match).fuse();
+    /// Counts the matches, and keeps only those that the page shows.
+    pub fn new(matches: impl IntoIterator<Item = Labels>, search: &str) -> Self {
+        let mut matches = matches.into_iter().fuse();
         let shown: Vec<Labels> = matches.by_ref().take(TARGETS_MAX).collect();
         Self {
             count: shown.len() + matches.count(),
             shown,
             search: search.to_owned(),
+            error: String::new(),
+        }
+    }
+
+    /// The result of a search with a syntax error.
+    pub fn invalid(search: &str, error: String) -> Self {
+        Self {
+            error,
+            ..Self::new([], search)
         }
     }
 }
@@ -107,14 +110,21 @@ fn render_choices(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
 }
 
 fn render_targets(targets: &MatchingTargets) -> Markup {
+    // The script filters by substring, so it would hide the results of a selector.
+    let table = targets.search.is_empty().then_some("#targets");
+    let absence = match (targets.error.as_str(), table) {
+        ("", Some(_)) => "No targets have been discovered yet.",
+        ("", None) => "No target matches the search.",
+        (error, _) => error,
+    };
     html! {
-        form.search.wide role="search" { input type="search" name="q" value=(targets.search) data-filter="#targets" placeholder="Text or label=value" aria-label="Filter targets"; button { "Search" } }
+        form.search.wide role="search" { input type="search" name="q" value=(targets.search) data-filter=[table] placeholder="Text or {label=\"value\"}" aria-label="Filter targets"; button { "Search" } }
         div #targets data-fresh="" {
             p.note {
                 (units::whole(targets.count as u64)) @if targets.count == 1 { " target" } @else { " targets" }
                 @if targets.count > TARGETS_MAX { ", showing the first " (units::whole(TARGETS_MAX as u64)) }
             }
-            @if targets.shown.is_empty() { (nothing("No targets have been discovered yet.")) } @else {
+            @if targets.shown.is_empty() { (nothing(absence)) } @else {
                 div.scroll { table { tbody { @for target in &targets.shown { tr { td { (labels(target)) } } } } } }
             }
         }
@@ -136,7 +146,7 @@ fn render_stream(frame: &PageContext, component: &str) -> Markup {
     html! {
         form.search #watch data-stream=(frame.watch(component)) {
             input type="search" name="text" placeholder="Text" aria-label="Filter by text";
-            input type="search" name="label" placeholder="Label or attribute=value" aria-label="Filter by label or attribute";
+            input type="search" name="label" placeholder="app=shop or up{job=~\"a.*\"}" aria-label="Filter by label or attribute";
             input type="search" name="tenant" placeholder="Tenant" aria-label="Filter by tenant" hidden;
             select name="share" aria-label="Sampling rate" {
                 @for (share, name) in SHARES { option value=(share) { (name) } }
@@ -156,10 +166,10 @@ mod tests {
 
     #[test]
     fn only_data_requires_live_debugging() {
-        let targets = |search| MatchingTargets::new([vec![("app".into(), "<b>".into())]], search);
+        let targets = MatchingTargets::new([vec![("app".into(), "<b>".into())]], "");
         let mut live = LivePage {
             component: "discovery.dns.a".into(),
-            targets: Some(targets("")),
+            targets: Some(targets),
             ..LivePage::default()
         };
         let page = live.render(&frame());
@@ -167,8 +177,8 @@ mod tests {
             page.contains("app=&lt;b&gt;") && page.contains("1 target<"),
             "{page}"
         );
-        live.targets = Some(targets("app=c"));
-        assert!(live.render(&frame()).contains("0 targets"));
+        live.targets = Some(MatchingTargets::new([], "app=c"));
+        assert!(live.render(&frame()).contains("No target matches"));
         live.targets = None;
         assert!(live.render(&frame()).contains("livedebugging {"));
         live.is_allowed = true;

@@ -6,8 +6,9 @@ use data_encoding::HEXLOWER;
 use protos::{Attribute, DataPoint, LogRecord, Metric, Resource, pprof, prometheus, resources};
 use ui::{BatchContent, CallNode, LogLine, ProfileView, SampleView, SpanView};
 
-use crate::batch::{
-    Batch, Codec, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload,
+use crate::{
+    admin::live_filter::DECODED_BYTES_MAX,
+    batch::{Batch, Codec, LokiPayload, OtlpPayload, Payload, PrometheusPayload, PyroscopePayload},
 };
 
 /// Maximum number of items shown per batch.
@@ -15,9 +16,6 @@ const SHOWN: usize = 100;
 
 /// Maximum number of profiles shown per batch. Each is drawn as a flame graph.
 const PROFILES_SHOWN: usize = 5;
-
-/// Maximum size of a request or profile that is decoded, in bytes.
-const BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum number of characters shown per string.
 const CHARACTERS_MAX: usize = 4000;
@@ -27,8 +25,8 @@ const GZIP: &[u8] = b"\x1f\x8b";
 
 type Labels = Vec<(String, String)>;
 
-/// Converts a batch to an entry of the live view.
-pub(super) fn batch_view(batch: &Batch, at: SystemTime) -> ui::BatchView {
+/// Converts the matching part of a batch of `total_items` to an entry of the live view.
+pub(super) fn batch_view(batch: &Batch, total_items: u64, at: SystemTime) -> ui::BatchView {
     let content = match &batch.payload {
         Payload::Otlp(otlp) => otlp_content(otlp),
         Payload::OtlpProfiles(profiles) => BatchContent::Profiles(otlp_profiles(&profiles.body)),
@@ -41,12 +39,13 @@ pub(super) fn batch_view(batch: &Batch, at: SystemTime) -> ui::BatchView {
         tenant: batch.context.tenant.to_string(),
         signal: batch.signal().to_string(),
         items: batch.items(),
+        total_items,
         content,
     }
 }
 
 fn otlp_content(otlp: &OtlpPayload) -> BatchContent {
-    if otlp.frame().plain_length > BYTES_MAX {
+    if otlp.frame().plain_length > DECODED_BYTES_MAX {
         return BatchContent::Hidden("too large to be shown".to_owned());
     }
     let body = match otlp.bytes() {
@@ -214,7 +213,7 @@ fn profile_views(profiles: &PyroscopePayload) -> Vec<ProfileView> {
             ..ProfileView::default()
         };
 
-        let Ok(plain) = codec.inflate(bytes, BYTES_MAX, &mut |_| Ok(())) else {
+        let Ok(plain) = codec.inflate(bytes, DECODED_BYTES_MAX, &mut |_| Ok(())) else {
             return view;
         };
         match pprof::flame_graph(&plain.bytes) {
@@ -289,7 +288,7 @@ mod tests {
             context: BatchContext::default(),
             payload: Payload::Otlp(OtlpPayload::plain(signal, 1, body.into())),
         };
-        batch_view(&batch, SystemTime::UNIX_EPOCH).content
+        batch_view(&batch, 1, SystemTime::UNIX_EPOCH).content
     }
 
     #[test]

@@ -7,6 +7,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use syntax::FromValue;
@@ -14,10 +15,15 @@ use ui::{Labels, LivePage, MatchingTargets};
 
 use super::{PageRequest, batch};
 use crate::{
-    admin::{details, live},
+    admin::{
+        details,
+        live::{self, BatchFormatter},
+        live_filter::{FilterParameters, LiveFilter},
+    },
     app::App,
     discovery::Target,
     graph::NodeView,
+    selector::DataSelector,
 };
 
 /// The names under which components export targets.
@@ -25,6 +31,10 @@ const TARGETS: [&str; 2] = ["targets", "output"];
 
 /// The type of such an export.
 const TARGETS_TYPE: &str = "list(map(string))";
+
+/// The response header with the parsed selector, which the page applies to the batches that it
+/// already shows.
+const SELECTOR_HEADER: &str = "corten-selector";
 
 #[derive(Deserialize)]
 pub(super) struct SearchQuery {
@@ -100,7 +110,16 @@ async fn current_targets(app: &App, view: &NodeView, search: &str) -> Option<Mat
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect()
     };
-    Some(MatchingTargets::new(targets.iter().map(labels), search))
+    Some(match DataSelector::parse(search) {
+        Ok(selector) => {
+            let is_match = |target: &&Target| {
+                selector.is_empty()
+                    || selector.matches_target(&Vec::from_iter(target.iter()), false)
+            };
+            MatchingTargets::new(targets.iter().filter(is_match).map(labels), search)
+        }
+        Err(error) => MatchingTargets::invalid(search, error.to_string()),
+    })
 }
 
 #[derive(Deserialize)]
@@ -109,19 +128,29 @@ pub(super) struct WatchParameters {
     share: Option<String>,
 }
 
-/// Streams batches as HTML fragments, one JSON string per line.
+/// Streams batches as HTML fragments, one JSON string per line. It is empty if no item matches.
 pub(super) async fn watch(
     request: PageRequest,
     Path(id): Path<String>,
     Query(parameters): Query<WatchParameters>,
+    Query(filter): Query<FilterParameters>,
 ) -> Response {
     let Some(share) = live::parse_sample_ratio(parameters.share.as_deref()) else {
         let reason = "the share parameter must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
-    let text = |passed: &crate::batch::Batch| {
-        let item = batch::batch_view(passed, SystemTime::now()).render();
-        format!("{}\n", Json::from(item))
+    let filter = match LiveFilter::new(&filter) {
+        Ok(filter) => filter,
+        Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
     };
-    live::stream_component(request.app.clone(), id, share, text).await
+    let selector = serde_json::to_string(&filter.selector).unwrap_or_default();
+    let selector = utf8_percent_encode(&selector, NON_ALPHANUMERIC).to_string();
+
+    let text: BatchFormatter = |whole, matching| {
+        let item =
+            matching.map(|it| batch::batch_view(it, whole.items(), SystemTime::now()).render());
+        format!("{}\n", Json::from(item.unwrap_or_default()))
+    };
+    let response = live::stream_component(request.app.clone(), id, share, filter, text).await;
+    ([(SELECTOR_HEADER, selector)], response).into_response()
 }
