@@ -2,6 +2,7 @@
 
 mod certificates;
 mod diagnostics;
+mod label_sets;
 mod observe;
 mod orphans;
 pub mod problems;
@@ -44,6 +45,7 @@ use crate::{
     delivery::HandoffInbox,
     error::CommandError,
     graph::{BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability},
+    label_sets::LabelSetTracker,
     registry,
     services::Services,
     source_map,
@@ -88,8 +90,9 @@ pub struct App {
     loads: Arc<ConfigLoadMetrics>,
     /// The input rate of each component.
     flow: rates::ComponentRates,
+    label_sets: LabelSetTracker,
     /// The data volume sent to each destination, by origin.
-    usage: UsageTracker,
+    usage: Arc<UsageTracker>,
 }
 
 impl App {
@@ -110,6 +113,9 @@ impl App {
         let remote = Arc::new(engine.sibling(REMOTE));
         remote::install(&remote, &services);
         let inbox = HandoffInbox::new(&services);
+        let usage = Arc::new(UsageTracker::default());
+        let sent_data = services.shared_state::<crate::graph::SentDataSlot>();
+        let _ = sent_data.0.set(usage.clone());
         Self {
             engine,
             remote,
@@ -127,7 +133,8 @@ impl App {
             inbox,
             loads,
             flow: rates::ComponentRates::default(),
-            usage: UsageTracker::default(),
+            label_sets: LabelSetTracker::default(),
+            usage,
         }
     }
 
@@ -270,6 +277,7 @@ impl App {
             Err(error) => self.loads.failed(error),
         }
         drop(stopped);
+        self.refresh_label_sets().await;
 
         let cluster = self.services.cluster();
         cluster.set_configuration(&result?).await;

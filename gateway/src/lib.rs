@@ -13,12 +13,15 @@ pub use engine::{
 pub mod admin;
 pub mod alloy;
 pub mod app;
+mod batch_items;
 pub mod cli;
 pub mod commands;
 mod error;
+mod label_sets;
 pub mod lsp;
 pub mod reference;
 pub mod registry;
+mod selector;
 mod source_map;
 mod test_mode;
 pub mod usage;

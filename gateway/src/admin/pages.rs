@@ -1,6 +1,7 @@
 //! The web UI, at the same paths as Alloy's. These handlers collect the data that the `ui` crate
 //! renders.
 
+mod action;
 mod batch;
 mod cluster;
 mod cluster_totals;
@@ -14,6 +15,8 @@ mod manage_queue;
 mod missing;
 mod missing_data;
 mod missing_merge;
+mod missing_routes;
+mod missing_verdicts;
 mod overview;
 mod pipeline;
 mod queues;
@@ -25,6 +28,7 @@ mod trial_files;
 mod value;
 
 pub(super) use cost::node_cost;
+pub(super) use dead_letter::{LetterQuery, node_dead_letter, node_dead_letters};
 pub(super) use missing::search_node;
 pub(super) use overview::{cluster_overview, overview};
 pub(super) use pipeline::node_pipeline;
@@ -51,7 +55,8 @@ use flate2::{Compression, write::GzEncoder};
 use ui::PageContext;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{peer_queries, redact};
+use self::action::ActionNotices;
+use super::{auth::AccessPolicy, peer_queries, redact};
 use crate::{
     app::{
         App, REMOTE,
@@ -87,16 +92,24 @@ struct UiState {
     /// The prefix of all paths.
     prefix: Arc<str>,
     node: Arc<str>,
+    notices: ActionNotices,
     /// Keeps the handler for queries from other members registered.
     _peer_queries: Arc<HandlerGuard>,
 }
 
-/// Returns the routes of the pages under `prefix`, which is empty or starts with a slash.
-pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
+/// Returns the routes of the pages under `prefix`, which is empty or starts with a slash, and those
+/// of `api`. `access` guards both.
+pub(super) fn router(
+    app: Arc<App>,
+    prefix: &str,
+    api: Router<Arc<App>>,
+    access: Arc<AccessPolicy>,
+) -> Router {
     let node = hostname::get().unwrap_or_default();
     let state = UiState {
         _peer_queries: Arc::new(peer_queries::register_handler(&app)),
-        app,
+        app: app.clone(),
+        notices: ActionNotices::default(),
         prefix: prefix.into(),
         node: node.to_string_lossy().into(),
     };
@@ -138,9 +151,13 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
             .route(prefix, get(overview::page))
             .route("/", get(|| async move { Redirect::temporary(&pages) }));
     }
-    routes
+    let pages: Router<Arc<App>> = routes
         .layer(middleware::from_fn(with_headers))
-        .with_state(state)
+        .with_state(state.clone());
+    api.merge(pages)
+        .layer(middleware::from_fn_with_state(access, AccessPolicy::check))
+        .layer(middleware::from_fn_with_state(state, action::show_errors))
+        .with_state(app)
 }
 
 async fn with_headers(request: Request, next: Next) -> Response {
@@ -178,6 +195,7 @@ struct PageRequest {
     app: Arc<App>,
     frame: PageContext,
     headers: HeaderMap,
+    notices: ActionNotices,
 }
 
 impl FromRequestParts<UiState> for PageRequest {
@@ -198,6 +216,7 @@ impl FromRequestParts<UiState> for PageRequest {
                 now: SystemTime::now(),
             },
             headers: parts.headers.clone(),
+            notices: window.notices.clone(),
         })
     }
 }

@@ -6,13 +6,11 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
-
 use super::{App, rates::BySignal};
 use crate::{
     graph::NodeView,
     ledger::{INTERVAL, LedgerAccount},
-    usage::{ROUND, UsageSample},
+    usage::ROUND,
 };
 
 /// Younger data is usually about to be delivered, so it does not cause a scan of all queues.
@@ -29,6 +27,7 @@ impl App {
     pub async fn observe(&self) {
         loop {
             // Imports and `foreach` change the graph without a reload.
+            self.refresh_label_sets().await;
             if self.observe_once().await.iter().any(has_backlog) {
                 self.mark_orphans().await;
             }
@@ -36,26 +35,12 @@ impl App {
         }
     }
 
-    /// Samples the data that reaches each destination, for the cost page, until the process exits.
+    /// Ends a round of the cost page's samples periodically, until the process exits.
     pub async fn measure(&self) {
+        let mut rounds = tokio::time::interval_at(tokio::time::Instant::now() + ROUND, ROUND);
         loop {
-            let views = self.components().await;
-            let ends = views.iter().filter(|view| !view.forwards_data);
-            let samples = ends.clone().map(|view| async {
-                match self.port(&view.id).await {
-                    Some(port) => UsageSample::collect_from(&port).await,
-                    None => UsageSample::default(),
-                }
-            });
-            let (samples, ()) = tokio::join!(join_all(samples), tokio::time::sleep(ROUND));
-            let samples: HashMap<&str, UsageSample> =
-                ends.map(|view| &*view.id).zip(samples).collect();
-            for view in self.components().await {
-                if let Some(sample) = samples.get(&*view.id) {
-                    self.usage.reckon(&view.id, view.taken, sample);
-                }
-            }
-            self.usage.retain(|id| samples.contains_key(id));
+            rounds.tick().await;
+            self.usage.finish_round().await;
         }
     }
 

@@ -1,12 +1,13 @@
 //! Tests clusters of Corten processes on loopback.
 
-mod aggregation;
+pub(crate) mod aggregation;
 mod aggregation_changes;
 mod default_routing;
 mod handoff;
 mod log_order;
 mod logs;
 mod lookup;
+mod missing_data;
 mod net;
 pub(crate) mod nodes;
 mod otlp;

@@ -77,6 +77,11 @@ fn cost_page() -> CostPage {
 
     CostPage {
         budgets: ui::BudgetTable::default(),
+        destinations: vec![
+            "loki.write.default".into(),
+            "otelcol.exporter.awss3.archive".into(),
+        ],
+        shown: vec!["loki.write.default (logs)".into()],
         selection: ui::PageSelection::default(),
         lasted: Duration::from_secs(3600),
         parts: vec![
@@ -409,7 +414,7 @@ fn queues_page(frame: &PageContext) -> QueuesPage {
     });
     let letter = |id: &str, items, reason: &str, words: &str| DeadLetterRow {
         id: id.into(),
-        destination: "otelcol.exporter.otlphttp.tempo".into(),
+        checksum: 0,
         signal: "traces".into(),
         tenant: "shop".into(),
         items,
@@ -419,13 +424,9 @@ fn queues_page(frame: &PageContext) -> QueuesPage {
         words: words.into(),
         refused: ago(3000),
     };
-
-    QueuesPage {
-        queues: vec![
-            failing,
-            queue("otelcol.exporter.otlphttp.tempo", "traces", "shop", 0),
-            queue("prometheus.remote_write.mimir", "metrics", "", 1820),
-        ],
+    let rejected = ui::DeadLetterList {
+        destination: "otelcol.exporter.otlphttp.tempo".into(),
+        items: 12,
         letters: vec![
             letter(
                 "17-0",
@@ -440,7 +441,20 @@ fn queues_page(frame: &PageContext) -> QueuesPage {
                 "span of 17 MiB exceeds the limit of 5 MiB",
             ),
         ],
-        dead_letter_items: vec![("otelcol.exporter.otlphttp.tempo".into(), 12)],
+        end: Some(20),
+        ..ui::DeadLetterList::default()
+    };
+
+    QueuesPage {
+        queues: vec![
+            failing,
+            queue("otelcol.exporter.otlphttp.tempo", "traces", "shop", 0),
+            queue("prometheus.remote_write.mimir", "metrics", "", 1820),
+        ],
+        dead_letters: ui::DeadLetterSection {
+            nodes: [(String::new(), vec![rejected])].into(),
+            ..ui::DeadLetterSection::default()
+        },
         ..QueuesPage::default()
     }
 }
@@ -494,7 +508,9 @@ fn missing_page() -> MissingDataPage {
         losses: Vec::new(),
         unreachable: Vec::new(),
         unmatched: None,
-        recent: Vec::new(),
+        verdicts: Vec::new(),
+        delays: std::collections::BTreeMap::new(),
+        error: String::new(),
         query: "10.0.4.3".into(),
         looked: 14,
         found: vec![DiscoveredTarget {

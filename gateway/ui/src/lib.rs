@@ -16,6 +16,7 @@ mod cluster;
 mod completion;
 mod component;
 mod cost;
+mod dead_letters;
 mod document;
 mod flame;
 mod fleet;
@@ -37,6 +38,7 @@ mod traced;
 mod trial;
 pub mod units;
 mod value;
+mod verdicts;
 
 pub use account::DestinationAccount;
 pub use batch::{BatchContent, BatchView, CallNode, LogLine, ProfileView, SampleView, SpanView};
@@ -44,26 +46,24 @@ pub use chart::TimeSeries;
 pub use cluster::{ClusterPage, MemberRow};
 pub use completion::{Completion, Completions};
 pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
-pub use cost::{AggregationRules, CostEntry, CostPage, CostTable};
+pub use cost::{ALL_DESTINATIONS, AggregationRules, CostBasis, CostEntry, CostPage, CostTable};
+pub use dead_letters::{DeadLetterList, DeadLetterRow, DeadLetterSection, describe_partly_stored};
 pub use fleet::{EdgeRow, FleetPage, RevisionRow};
 pub use frame::{PageContext, StaticAsset, assets};
 pub use live::{LivePage, MatchingTargets};
 pub use log_budget::{BudgetTable, BudgetedPattern, BudgetedService, LineRate};
 pub use manage_queue::{ManageQueuePage, PlannedChange};
 pub use missing::{
-    DiscoveredTarget, Labels, MissingDataPage, RecentData, RelabelExplanation, RelabelStep,
-    ScrapedTarget,
+    DiscoveredTarget, Labels, MissingDataPage, RelabelExplanation, RelabelStep, ScrapedTarget,
 };
 pub use overview::{DiskCapacity, HealthProblem, OverviewPage, SignalFlow};
 pub use owner::{OwnerQuery, TenantDataNode, TraceOwner};
 pub use pipeline::{PipelineNode, PipelinePage};
-pub use queues::{
-    CompletedAction, DeadLetterRow, ParkedSummary, QueueRow, QueuesPage, RetryableFailure,
-    describe_partly_stored,
-};
+pub use queues::{CompletedAction, ParkedSummary, QueueRow, QueuesPage, RetryableFailure};
 pub use selection::{CostOrder, PageSelection};
 pub use state::DisplayState;
 pub use tenants::{LimitValue, TenantRow, TenantsPage};
 pub use traced::{TraceFinding, TraceReport};
 pub use trial::{BlockDiagnostic, TrialOutput, TrialPage};
 pub use value::{DebugTables, DisplayStatement, DisplayValue};
+pub use verdicts::{DataOutcome, DataVerdict};

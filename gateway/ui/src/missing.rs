@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use crate::{
-    BudgetedService, DisplayState, DisplayStatement, DisplayValue, PageContext, TraceReport,
+    BudgetedService, DataVerdict, DisplayState, DisplayStatement, DisplayValue, PageContext,
+    TraceReport,
     frame::{NavigationTab, name, verdict},
     units,
     value::{code, labels, moment},
+    verdicts::VerdictList,
 };
 
 /// Labels of a target.
@@ -29,8 +31,12 @@ pub struct MissingDataPage {
     pub relabelled: Vec<RelabelExplanation>,
     /// The matching targets that are scraped or read.
     pub scraped: Vec<ScrapedTarget>,
-    /// The matching metrics and services that reached a destination in the last hour.
-    pub recent: Vec<RecentData>,
+    /// The outcomes of the matching data, with the worst first.
+    pub verdicts: Vec<DataVerdict>,
+    /// Why the queues that receive it are delayed, by their names.
+    pub delays: BTreeMap<String, String>,
+    /// Why the query is invalid, or empty.
+    pub error: String,
     /// The message of a matching pattern or file that yields nothing, and the ID of its component.
     pub unmatched: Option<(String, String)>,
     /// Possible causes if the data was not found: items by component ID and outcome.
@@ -46,17 +52,6 @@ pub struct MissingDataPage {
     /// The result of the trace lookup, if the query is a trace ID.
     #[serde(skip)]
     pub trace: Option<TraceReport>,
-}
-
-/// A metric or service whose data reached a destination.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
-pub struct RecentData {
-    /// The label that identifies it, such as `__name__` or `service.name`, and its value.
-    pub label: (String, String),
-    /// `logs`, `metrics`, `profiles` or `traces`.
-    pub signal: String,
-    /// The estimated number of items in the last hour, or 0 if it is not known.
-    pub items: u64,
 }
 
 /// A discovered target.
@@ -125,25 +120,47 @@ impl MissingDataPage {
                 button { "Find" }
             }
             @if self.query.is_empty() {
-                p.note { "Search for a target's address or label, a metric name or a service name. \
-                     The results show where it was discovered, which relabel rule changed or \
-                     dropped it, and whether it reaches a destination." }
+                p.note { "Search for an address, a file path, a metric or service name, or a selector \
+                     such as {app=\"shop\"}. The results show where it was discovered, which rule \
+                     changed, aggregated or dropped it, and at which destinations it was seen." }
                 p.note { "Or search for a trace ID, to see which components received its spans, \
                      whether they were sampled, queued or refused, and which node owns it." }
             } @else if let Some(trace) = &self.trace {
                 (trace.draw(frame))
+            } @else if !self.error.is_empty() {
+                p.error role="alert" { (self.error) }
             } @else {
-                (self.render_summary())
-                (self.found(frame))
-                (self.relabelled(frame))
-                (self.render_scraped(frame))
-                (self.recent())
-                (self.log_budgets(frame))
-                (self.loss_list(frame))
-                @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
+                div #results data-fresh=[self.awaits_data().then_some("")] {
+                    (self.render_summary())
+                    (self.found(frame))
+                    (self.relabelled(frame))
+                    (self.render_scraped(frame))
+                    (self.verdict_list().draw(frame))
+                    (self.log_budgets(frame))
+                    (self.loss_list(frame))
+                    @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
+                }
             }
         };
         frame.page(NavigationTab::Missing, "Why is it missing?", &content)
+    }
+
+    fn verdict_list(&self) -> VerdictList<'_> {
+        VerdictList {
+            verdicts: &self.verdicts,
+            delays: &self.delays,
+        }
+    }
+
+    /// Whether the answer depends on data that has not been seen yet.
+    fn awaits_data(&self) -> bool {
+        if !self.verdicts.is_empty() {
+            return self.verdicts.iter().any(|it| !it.outcome.is_known());
+        }
+        match self.scraped.first() {
+            Some(target) => target.state != DisplayState::Bad,
+            None => self.found.is_empty() && self.relabelled.is_empty() && self.unmatched.is_none(),
+        }
     }
 
     /// Returns the headline.
@@ -166,7 +183,7 @@ impl MissingDataPage {
     /// Describes the furthest step that the data has reached.
     fn describe_path(&self) -> (DisplayState, String) {
         if let Some((message, component)) = &self.unmatched
-            && self.recent.is_empty()
+            && self.verdicts.is_empty()
             && self.scraped.is_empty()
         {
             let mut message = message.clone();
@@ -187,6 +204,13 @@ impl MissingDataPage {
             .scraped
             .iter()
             .find(|target| target.state == DisplayState::Bad);
+        if down.is_none()
+            && let Some(removal) = self.verdict_list().describe_removal()
+        {
+            return removal;
+        }
+
+        let arrival = self.verdict_list().describe_arrival();
         match (down, self.scraped.first(), dropped) {
             (Some(down), _, _) if down.address.starts_with('/') => (
                 DisplayState::Bad,
@@ -197,9 +221,10 @@ impl MissingDataPage {
                 format!("The scrape is failing: {}", down.error),
             ),
             (_, Some(target), _) if target.state == DisplayState::Good => {
-                let text = "The target is healthy. If its data is missing, check its destination's \
-                     queue.";
-                (DisplayState::Good, text.to_owned())
+                let unseen = "It is not known whether its data arrives.";
+                let (state, text) =
+                    arrival.unwrap_or_else(|| (DisplayState::Unknown, unseen.to_owned()));
+                (state, format!("The target is healthy. {text}"))
             }
             (_, Some(target), _) if !target.node.is_empty() => (
                 DisplayState::Unknown,
@@ -220,18 +245,15 @@ impl MissingDataPage {
                     explanation.component
                 ),
             ),
-            _ if !self.recent.is_empty() => {
-                let text = "Matching data reaches a destination. If it is missing there, check the destination's queue.";
-                (DisplayState::Good, text.to_owned())
-            }
-            _ if !self.found.is_empty() || !self.relabelled.is_empty() => (
-                DisplayState::Bad,
-                "The target was discovered, but no component scrapes it.".to_owned(),
-            ),
-            _ => (
-                DisplayState::Unknown,
-                "No matching target or recent data was found.".to_owned(),
-            ),
+            _ => arrival.unwrap_or_else(|| {
+                if self.found.is_empty() && self.relabelled.is_empty() {
+                    let text = "No matching target or recent data was found.";
+                    (DisplayState::Unknown, text.to_owned())
+                } else {
+                    let text = "The target was discovered, but no component scrapes it.";
+                    (DisplayState::Bad, text.to_owned())
+                }
+            }),
         }
     }
 
@@ -240,31 +262,18 @@ impl MissingDataPage {
         let more = html! {
             p { (self.looked) @if self.looked == 1 { " component was" } @else { " components were" } " searched." }
             @if !self.unreachable.is_empty() { p.error { "The search omits nodes that did not respond: " (self.unreachable.join(", ")) } }
-            @if self.found.is_empty() && self.relabelled.is_empty() && self.scraped.is_empty() && self.recent.is_empty() && self.thinned.is_empty() {
-                p { "For a target or file, check the discovery component's settings and \
-                     permissions. Metrics and services are found only in sampled batches, so \
-                     data with a low volume can be missed; use the Live page to be sure." }
+            @if self.awaits_data() {
+                p { "Corten does not know the outcome of data that it has not sampled since the last \
+                     reload. It now collects matching data, and this page updates itself. For a \
+                     target or file, also check the discovery component's settings and permissions." }
             }
         };
         verdict(state, &sentence, &more)
     }
 
-    fn recent(&self) -> Markup {
-        html! {
-            @if !self.recent.is_empty() {
-                h2 { "Accepted for destinations in the last hour" }
-                ul.ways {
-                    @for data in &self.recent {
-                        li { (labels(std::slice::from_ref(&data.label))) @if data.items > 0 { "about " (units::items(data.items, &data.signal)) } @else { "seen in " (data.signal) } }
-                    }
-                }
-            }
-        }
-    }
-
     fn log_budgets(&self, frame: &PageContext) -> Markup {
         let may_be_logs =
-            self.recent.is_empty() || self.recent.iter().any(|data| data.signal.contains("logs"));
+            self.verdicts.is_empty() || self.verdicts.iter().any(|it| it.signal == "logs");
         html! {
             @if !self.thinned.is_empty() || (may_be_logs && !self.over_budget.is_empty()) {
                 h2 { "Log budgets" }
@@ -432,23 +441,20 @@ impl RelabelStep {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{DataOutcome, verdicts::tests::verdict};
 
     #[test]
     fn log_budget_is_named_although_other_lines_arrive() {
         let mut missing = MissingDataPage {
             query: "shop".into(),
-            recent: vec![RecentData {
-                label: ("app".into(), "shop".into()),
-                signal: "logs".into(),
-                items: 2,
-            }],
+            verdicts: vec![verdict("logs", "loki.write.a", DataOutcome::Arrives)],
             over_budget: BTreeMap::from([("loki.process.a".into(), 70)]),
             ..MissingDataPage::default()
         };
         let render = |missing: &MissingDataPage| missing.render(&crate::frame::tests::frame());
         assert!(render(&missing).contains("has removed 70 log records"));
 
-        missing.recent[0].signal = "metrics".into();
+        missing.verdicts[0].signal = "metrics".into();
         assert!(!render(&missing).contains("log_budget"));
 
         missing.thinned.push(BudgetedService {
@@ -471,14 +477,21 @@ mod tests {
         };
         assert!(missing.sentence().1.contains("No matching target"));
 
-        missing.recent.push(RecentData {
-            label: ("job".into(), "shop".into()),
-            signal: "logs".into(),
-            items: 2,
-        });
-        assert_eq!(missing.sentence().0, DisplayState::Good);
+        for (outcome, state) in [
+            (DataOutcome::Arrives, DisplayState::Good),
+            (DataOutcome::Expected, DisplayState::Unknown),
+            (DataOutcome::Dropped, DisplayState::Waiting),
+        ] {
+            missing
+                .verdicts
+                .push(verdict("logs", "loki.write.a", outcome));
+            assert_eq!(missing.sentence().0, state);
+        }
+        missing.verdicts.truncate(1);
+        missing.delays.insert("loki.write.a".into(), "503".into());
+        assert!(missing.sentence().1.ends_with("is delayed."));
 
-        missing.recent.clear();
+        missing.verdicts.clear();
         missing.found.push(DiscoveredTarget {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),

@@ -101,6 +101,12 @@ impl RuleSet {
         &self.ids
     }
 
+    /// The position of the rule that has produced an entry.
+    pub fn position_of(&self, entry: SeriesView<'_>) -> Option<usize> {
+        let rule = EntryHeader::read(entry)?.rule;
+        self.ids.iter().position(|id| *id == rule)
+    }
+
     /// The same rules, without those that `is_kept` rejects.
     ///
     /// # Errors

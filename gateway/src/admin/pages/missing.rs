@@ -12,7 +12,7 @@ use serde::Deserialize;
 use support::{files::Glob, line_budget::BudgetDirectory};
 use syntax::{FromValue, Object, Value};
 use ui::{
-    DiscoveredTarget, DisplayState, Labels, MissingDataPage, PageSelection, RecentData,
+    DataOutcome, DataVerdict, DiscoveredTarget, DisplayState, MissingDataPage, PageSelection,
     RelabelExplanation, RelabelStep, ScrapedTarget,
 };
 
@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     admin::{
+        details::{redacted_label, redacted_labels},
         peer_queries::{PeerQuery, query_selected, trace_id},
         redact,
     },
@@ -31,6 +32,7 @@ use crate::{
     discovery::Target,
     graph::{ComponentValues, StateKind, TargetState},
     relabel::{RelabelRules, RelabelScratch},
+    selector::DataSelector,
 };
 
 /// Maximum number of targets collected per section. The last one shows that there are more.
@@ -49,11 +51,17 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
     let mut page = MissingDataPage::default();
     if let Some(id) = trace_id(search.q.trim()) {
         page.trace = Some(trace::find_trace(&request.app, &id).await);
-    } else if !missing_data::search_terms(&search.q).trim().is_empty() {
-        let query = PeerQuery::Missing(search.q.clone());
-        let mut selection = PageSelection::default();
-        page = merge_searches(query_selected(&request.app, &query, &mut selection).await);
-        page.unreachable = selection.unreachable;
+    } else {
+        match SearchTerms::parse(&search.q) {
+            Err(error) => page.error = error,
+            Ok(terms) if terms.selector.is_empty() => {}
+            Ok(_) => {
+                let query = PeerQuery::Missing(search.q.clone());
+                let mut selection = PageSelection::default();
+                page = merge_searches(query_selected(&request.app, &query, &mut selection).await);
+                page.unreachable = selection.unreachable;
+            }
+        }
     }
     page.query = search.q;
     request.respond(page.render(&request.frame))
@@ -61,8 +69,9 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
 
 /// Searches this node's targets and recent data.
 pub(in crate::admin) async fn search_node(app: &App, text: &str) -> NodeSearch {
-    let query = missing_data::search_terms(text);
-    let mut terms = SearchTerms::new(&query);
+    let Ok(mut terms) = SearchTerms::parse(text) else {
+        return NodeSearch::default();
+    };
     let mut page = MissingDataPage {
         query: text.to_owned(),
         ..MissingDataPage::default()
@@ -95,27 +104,18 @@ pub(in crate::admin) async fn search_node(app: &App, text: &str) -> NodeSearch {
         page.found.truncate(COLLECTED_MAX);
     }
 
-    page.recent =
-        missing_data::find_recent(app, |label, name| terms.are_in([(label, name)].into_iter()));
-    if page.recent.is_empty() {
-        page.recent = missing_data::recent_labels(app, &query);
-    }
-
-    page.recent.truncate(COLLECTED_MAX);
+    let verdicts = missing_data::search_data(app, text, &terms.selector, &page.scraped).await;
+    page.verdicts = DataVerdict::merge(verdicts);
+    page.delays = missing_data::find_delays(app, &page.verdicts);
     page.thinned = log_budgets::find_thinned(app, |name| terms.select_service(name), COLLECTED_MAX);
     page.over_budget = BudgetDirectory::of(app.services()).removed_lines();
     attach_rule_text(app, &mut page.relabelled).await;
 
-    let is_exact = |data: &RecentData| {
-        query
-            .split_whitespace()
-            .any(|term| term.rsplit('=').next() == Some(&data.label.1))
-    };
     let has_targets =
         !(page.found.is_empty() && page.relabelled.is_empty() && page.scraped.is_empty());
-    let is_found = has_targets || page.recent.iter().any(is_exact);
-    if !is_found {
-        page.relabelled = missing_data::explain_drops(app, &query).await;
+    let mut outcomes = page.verdicts.iter().map(|verdict| verdict.outcome);
+    let is_found = has_targets || outcomes.clone().any(DataOutcome::is_known);
+    if !is_found || outcomes.any(|outcome| outcome == DataOutcome::Unknown) {
         page.losses = Vec::from_iter(missing_data::count_losses(app));
     }
     NodeSearch {
@@ -221,50 +221,49 @@ fn add_states(
 
 /// Search terms, all of which must occur in the labels.
 struct SearchTerms {
-    texts: Vec<String>,
+    selector: DataSelector,
     /// Whether terms match only whole words. This is set if there is such a match, because `pod-7`
     /// could otherwise not be told apart from `pod-70`.
     are_whole: bool,
 }
 
 impl SearchTerms {
-    fn new(text: &str) -> Self {
-        Self {
-            texts: text.split_whitespace().map(str::to_lowercase).collect(),
-            are_whole: false,
+    fn parse(text: &str) -> Result<Self, String> {
+        let selector = DataSelector::parse(text).map_err(|error| error.to_string())?;
+        if selector.has_line_filters() {
+            return Err(
+                "line filters work only on the Live page; search by labels alone".to_owned(),
+            );
         }
+        Ok(Self {
+            selector,
+            are_whole: false,
+        })
     }
 
     fn are_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        // Terms have no whitespace, so none can match across two labels.
-        let labels = labels.flat_map(|(name, value)| [name, "=", value, " "]);
-        let text = labels.collect::<String>().to_lowercase();
-        self.texts
-            .iter()
-            .all(|word| text.contains(word) && (!self.are_whole || contains_whole(&text, word)))
+        self.selector
+            .matches_target(&Vec::from_iter(labels), self.are_whole)
     }
 
     /// Whether the terms occur in the name of a log budget's service, or select one of its streams
     /// with further labels. The name is a list of `label=value`.
     fn select_service(&self, name: &str) -> bool {
-        let name = name.to_lowercase();
-        let is_term = |pair: &str| self.texts.iter().any(|term| term == pair);
-        self.texts.iter().all(|term| contains_whole(&name, term)) || name.split(", ").all(is_term)
+        let pairs = name
+            .split(", ")
+            .map(|pair| pair.split_once('=').unwrap_or(("", pair)));
+        let pairs = Vec::from_iter(pairs);
+        self.selector.matches_target(&pairs, true)
+            || pairs
+                .iter()
+                .all(|(name, value)| self.selector.requires(name, value))
     }
-}
-
-/// Whether `word` occurs in `text` without an adjacent letter or digit.
-fn contains_whole(text: &str, word: &str) -> bool {
-    let is_end = |letter: Option<char>| !letter.is_some_and(char::is_alphanumeric);
-    text.match_indices(word).any(|(at, _)| {
-        is_end(text[..at].chars().next_back()) && is_end(text[at + word.len()..].chars().next())
-    })
 }
 
 /// Whether a component has a target that matches the terms as whole words.
 fn has_matching_target(node: &ComponentValues, terms: &SearchTerms) -> bool {
     let terms = SearchTerms {
-        texts: terms.texts.clone(),
+        selector: terms.selector.clone(),
         are_whole: true,
     };
     let exports = node.exports.as_object();
@@ -275,18 +274,6 @@ fn has_matching_target(node: &ComponentValues, terms: &SearchTerms) -> bool {
         .chain([node.argument.as_ref()])
         .flat_map(decode_targets)
         .any(|target| terms.are_in(target.iter()))
-}
-
-fn redacted_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
-    let shown = |(name, value): (&str, &str)| {
-        let value = if redact::is_secret_label(name) {
-            redact::HIDDEN
-        } else {
-            value
-        };
-        (name.to_owned(), redact::text(value).into_owned())
-    };
-    labels.map(shown).collect()
 }
 
 fn decode_targets(value: Option<&Value>) -> Vec<Target> {
@@ -373,8 +360,7 @@ fn label_changes(before: &Target, after: &Target) -> Vec<(String, Option<String>
     let written = after
         .iter()
         .filter(|(name, value)| before.get(name) != Some(*value));
-    let written =
-        written.map(|(name, value)| (name.to_owned(), Some(redact::text(value).into_owned())));
+    let written = written.map(|(name, value)| (name.to_owned(), Some(redacted_label(name, value))));
     let gone = before.iter().filter(|(name, _)| after.get(name).is_none());
     written
         .chain(gone.map(|(name, _)| (name.to_owned(), None)))
@@ -535,7 +521,7 @@ mod tests {
             ("10.0.4.3", "10.0.4.30:9090", false),
             ("10.0.4.3", "110.0.4.3", false),
         ] {
-            let mut terms = SearchTerms::new(query);
+            let mut terms = SearchTerms::parse(query).unwrap();
             terms.are_whole = true;
             let target = Target::new([("pod", pod)]);
             assert_eq!(terms.are_in(target.iter()), is_found, "{query} {pod}");
@@ -551,24 +537,15 @@ mod tests {
             ("namespace=eu app=bank", "namespace=eu, app=shop", false),
             ("shop", "", false),
         ] {
-            let terms = SearchTerms::new(query);
+            let terms = SearchTerms::parse(query).unwrap();
             assert_eq!(terms.select_service(name), is_found, "{query} {name}");
         }
     }
 
     #[test]
-    fn all_terms_must_match() {
-        let target = Target::new([("__address__", "10.0.4.3:9090"), ("app", "Shop")]);
-        for (query, is_found) in [
-            ("10.0.4.3", true),
-            ("app=shop 9090", true),
-            ("shop bank", false),
-        ] {
-            assert_eq!(
-                SearchTerms::new(query).are_in(target.iter()),
-                is_found,
-                "{query}"
-            );
-        }
+    fn changed_labels_hide_secrets() {
+        let after = Target::new([("__param_token", "CANARY")]);
+        let changes = label_changes(&Target::new([("app", "a")]), &after);
+        assert_eq!(changes[0].1.as_deref(), Some(redact::HIDDEN));
     }
 }

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
-use ui::MissingDataPage;
+use ui::{DataVerdict, MissingDataPage};
 
 use super::log_budgets;
 
@@ -34,16 +34,8 @@ pub(super) fn merge_searches(nodes: BTreeMap<String, NodeSearch>) -> MissingData
         let page = node.page;
         total.looked += page.looked;
         total.unmatched = total.unmatched.or(page.unmatched);
-        for data in page.recent {
-            match total
-                .recent
-                .iter_mut()
-                .find(|sum| sum.label == data.label && sum.signal == data.signal)
-            {
-                Some(sum) => sum.items += data.items,
-                None => total.recent.push(data),
-            }
-        }
+        total.verdicts.extend(page.verdicts);
+        total.delays.extend(page.delays);
         log_budgets::add_services(&mut total.thinned, page.thinned);
         for (component, lines) in page.over_budget {
             *total.over_budget.entry(component).or_default() += lines;
@@ -80,11 +72,10 @@ pub(super) fn merge_searches(nodes: BTreeMap<String, NodeSearch>) -> MissingData
         .relabelled
         .sort_by_key(|explanation| explanation.output.is_some());
     total.scraped.sort_by_key(|target| Reverse(target.state));
-    total.recent.sort_by_key(|data| Reverse(data.items));
+    total.verdicts = DataVerdict::merge(total.verdicts);
     total.is_cut = truncate(&mut total.found)
         | truncate(&mut total.relabelled)
         | truncate(&mut total.scraped)
-        | truncate(&mut total.recent)
         | truncate(&mut total.thinned);
     total
 }

@@ -218,6 +218,11 @@ def watch(page, origin, otlp, profiles, see):
     page.until(f"{shown}.length === 0")
     page.open(origin + "/live/prometheus.relabel.trim")
     page.until("document.querySelectorAll('.sample').length > 0")
+    type_into(page, "[name=label]", '{app="cort"}')
+    page.until(f"{shown}.length === 0 && document.querySelector('#watched').textContent.includes('Nothing in them matches')")
+    # A scrape has more than a hundred samples before this one.
+    type_into(page, "[name=label]", 'up{app=~"cort.*"}')
+    page.until(f"{shown}[0]?.textContent.includes('1 sample, filtered from')")
     # On a busy host, samples would arrive faster than the audit can check them.
     page.run("document.querySelector('[name=pause]').click()")
     see("live-samples")
@@ -293,7 +298,7 @@ def explain(page: Page, origin: str, see: Callable[[str], None]) -> None:
     """Searches for missing data, and opens a dead letter."""
     for name, query, expected in [
         ("missing-rule", "10.0.4.3", "because the whole value"),
-        ("missing-metric", "go_threads", "of prometheus.relabel.trim drops it"),
+        ("missing-metric", "process_open_fds", "of prometheus.relabel.trim drops it"),
         ("missing-files", "nonexistent", "No file matches /nonexistent/*.log"),
     ]:
         page.open(f"{origin}/missing?q={query}")

@@ -47,9 +47,9 @@ const ROUTES: usize = 30;
 const PODS: u32 = 3;
 
 /// The samples of each series, by timestamp.
-pub(super) type StoredSeries = Arc<Mutex<BTreeMap<String, BTreeMap<i64, f64>>>>;
+pub(crate) type StoredSeries = Arc<Mutex<BTreeMap<String, BTreeMap<i64, f64>>>>;
 
-pub(super) async fn start_backend(address: SocketAddr) -> StoredSeries {
+pub(crate) async fn start_backend(address: SocketAddr) -> StoredSeries {
     let stored = StoredSeries::default();
     let shared = stored.clone();
     let receive = move |body: Bytes| async move {

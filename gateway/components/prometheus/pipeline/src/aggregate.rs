@@ -30,6 +30,7 @@ mod input;
 mod journal;
 mod metrics;
 mod placement;
+mod prediction;
 mod presence;
 mod rejoin;
 mod revisions;
@@ -57,7 +58,7 @@ use parking_lot::Mutex;
 use support::{clock, recent_series::RecentSeries};
 use tokio_util::sync::CancellationToken;
 
-pub use self::arguments::Arguments;
+pub use self::{arguments::Arguments, prediction::find_consuming_rule};
 use self::{
     census::RuleCensus, continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics,
     presence::Presence, transfer::GroupTransfer, transition::RuleTransition, worker::TenantWorker,
