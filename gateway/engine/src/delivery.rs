@@ -61,7 +61,7 @@ pub use handoff::{
     InboxError, OfferResponse, RELABELLED, RULES_ENDPOINT, hand_off_to_peers,
 };
 pub use operations::{
-    QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
+    PlannedRecords, QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
 pub use orphan::{OTLP_ORPHAN, OrphanedQueues};
 pub use partitioning::{first_log_time, first_sample_time, partition_record};

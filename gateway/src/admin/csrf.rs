@@ -5,12 +5,15 @@
 //! `Sec-Fetch-Site` is only sent to loopback and HTTPS servers. On other addresses, state changes
 //! therefore require POST, for which every browser sends `Origin`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use axum::{
     extract::Request,
     http::{
-        HeaderName, StatusCode,
+        HeaderName, Method, StatusCode,
         header::{HOST, ORIGIN},
     },
     middleware::Next,
@@ -20,22 +23,30 @@ use axum::{
 /// The header in which a browser reports how the requesting page relates to this server.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+/// The paths at which a GET can reload, probe a target, take a profile or stream data.
+const NOT_PAGES: [&str; 4] = ["/-/", "/api/", "/debug/", "/watch/"];
+
 /// Whether a GET may reload the configuration, as in Alloy. This is only safe on loopback, where
 /// browsers mark cross-site GET requests.
 pub(super) fn may_reload_by_get(listen: SocketAddr) -> bool {
     listen.ip().is_loopback()
 }
 
-/// Refuses cross-site requests. On loopback it also refuses other host names, which indicate DNS
-/// rebinding.
-pub(super) async fn check(listen: SocketAddr, request: Request, next: Next) -> Response {
-    match refusal_reason(listen, &request) {
+/// Refuses cross-site requests, except links to the pages under `prefix`. On loopback it also refuses
+/// other host names, which indicate DNS rebinding.
+pub(super) async fn check(
+    listen: SocketAddr,
+    prefix: Arc<str>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match refusal_reason(listen, &prefix, &request) {
         None => next.run(request).await,
         Some(reason) => (StatusCode::FORBIDDEN, format!("refused: {reason}\n")).into_response(),
     }
 }
 
-fn refusal_reason(listen: SocketAddr, request: &Request) -> Option<&'static str> {
+fn refusal_reason(listen: SocketAddr, prefix: &str, request: &Request) -> Option<&'static str> {
     let text = |name| {
         request
             .headers()
@@ -51,8 +62,9 @@ fn refusal_reason(listen: SocketAddr, request: &Request) -> Option<&'static str>
     // Pages cannot set this header. It takes precedence because a reverse proxy rewrites Host, so
     // that Origin and Host differ.
     let site = text(SEC_FETCH_SITE);
+    let is_foreign = matches!(site, Some("cross-site" | "same-site"));
     match (text(ORIGIN), host) {
-        _ if site.is_some_and(|site| matches!(site, "cross-site" | "same-site")) => {
+        _ if is_foreign && !opens_page(prefix, request) => {
             Some("cross-site request (Sec-Fetch-Site)")
         }
         (Some(origin), host) if site != Some("same-origin") && !same_origin(origin, host) => {
@@ -63,6 +75,24 @@ fn refusal_reason(listen: SocketAddr, request: &Request) -> Option<&'static str>
         }
         _ => None,
     }
+}
+
+/// Whether the request opens a page in a tab. That changes nothing, and the other site cannot read
+/// the response.
+fn opens_page(prefix: &str, request: &Request) -> bool {
+    let headers = request.headers();
+    let path = request.uri().path();
+    let unprefixed = path.strip_prefix(prefix).unwrap_or(path);
+    request.method() == Method::GET
+        && headers
+            .get("sec-fetch-mode")
+            .is_some_and(|mode| mode == "navigate")
+        && headers
+            .get("sec-fetch-dest")
+            .is_none_or(|place| place == "document")
+        && !NOT_PAGES
+            .iter()
+            .any(|start| path.starts_with(start) || unprefixed.starts_with(start))
 }
 
 fn same_origin(origin: &str, host: Option<&str>) -> bool {
@@ -127,12 +157,68 @@ mod tests {
                 .header(name, value)
                 .body(axum::body::Body::empty())
                 .unwrap();
-            let found = refusal_reason(listen.parse().unwrap(), &request);
+            let found = refusal_reason(listen.parse().unwrap(), "", &request);
             assert_eq!(
                 found.is_some(),
                 refused,
                 "{listen} {name} {value}: {found:?}"
             );
+        }
+    }
+
+    #[test]
+    fn links_from_other_sites_open_only_pages() {
+        let local = "127.0.0.1:12345";
+        for (method, path, host, mode, place, refused) in [
+            ("GET", "/ui/queues", local, "navigate", "document", false),
+            ("GET", "/", local, "navigate", "document", false),
+            ("GET", "/ui/queues", local, "navigate", "iframe", true),
+            ("GET", "/ui/queues", local, "no-cors", "image", true),
+            (
+                "GET",
+                "/ui/queues",
+                "other.example",
+                "navigate",
+                "document",
+                true,
+            ),
+            (
+                "POST",
+                "/ui/queues/pause",
+                local,
+                "navigate",
+                "document",
+                true,
+            ),
+            ("GET", "/-/reload", local, "navigate", "document", true),
+            (
+                "GET",
+                "/debug/pprof/profile",
+                local,
+                "navigate",
+                "document",
+                true,
+            ),
+            (
+                "GET",
+                "/ui/api/v0/web/debug/a",
+                local,
+                "navigate",
+                "document",
+                true,
+            ),
+        ] {
+            let request = Request::builder()
+                .method(method)
+                .uri(path)
+                .header(HOST, host)
+                .header(SEC_FETCH_SITE, "cross-site")
+                .header("sec-fetch-mode", mode)
+                .header("sec-fetch-dest", place)
+                .body(axum::body::Body::empty())
+                .unwrap();
+            let found = refusal_reason(local.parse().unwrap(), "/ui", &request);
+            assert_eq!(found.is_some(), refused, "{method} {path} {place}");
         }
     }
 
@@ -152,7 +238,7 @@ mod tests {
                 request = request.header(SEC_FETCH_SITE, site);
             }
             let request = request.body(axum::body::Body::empty()).unwrap();
-            let found = refusal_reason("127.0.0.1:12345".parse().unwrap(), &request);
+            let found = refusal_reason("127.0.0.1:12345".parse().unwrap(), "", &request);
             assert_eq!(found.is_some(), refused, "{host} {site:?}: {found:?}");
         }
     }

@@ -12,8 +12,9 @@ use axum::{
 };
 use futures::{Stream, StreamExt, stream};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::action::{ActionError, run_to_completion};
 use crate::{
     app::App,
     batch::component_of,
@@ -29,6 +30,10 @@ pub(super) struct DeadLetterQuery {
     tenant: Option<String>,
     /// Comma-separated IDs.
     id: Option<String>,
+    /// The checksum of the payload, which distinguishes letters that share an ID.
+    checksum: Option<u64>,
+    /// Excludes the letters that are stored at or after this WAL position.
+    before: Option<u64>,
     /// Selects all dead letters. Replaying and deleting require either this or a filter.
     #[serde(default)]
     all: bool,
@@ -58,17 +63,55 @@ impl DeadLetterQuery {
             signal: signal.map_err(|_| SelectionError::UnknownSignal)?,
             tenant: self.tenant.clone(),
             ids: ids.filter(|id| !id.is_empty()).map(str::to_owned).collect(),
+            checksum: self.checksum,
+            before: self.before.map(wal::Position::from_sequence),
         })
     }
 
     /// Returns the selection for an irreversible action, which must not be empty by accident.
-    pub(super) fn explicit_selection(&self) -> Result<DeadLetterSelection, SelectionError> {
-        match self.selection()? {
-            selection if selection == DeadLetterSelection::default() && !self.all => {
-                Err(SelectionError::Empty)
-            }
-            selection => Ok(selection),
+    fn explicit_selection(&self) -> Result<DeadLetterSelection, SelectionError> {
+        let selection = self.selection()?;
+        let unfiltered = DeadLetterSelection {
+            before: selection.before,
+            ..DeadLetterSelection::default()
+        };
+        if selection == unfiltered && !self.all {
+            return Err(SelectionError::Empty);
         }
+        Ok(selection)
+    }
+
+    /// Replays the selected letters. Also returns a warning if their data stays queued.
+    pub(super) async fn replay(
+        &self,
+        app: Arc<App>,
+    ) -> Result<(MovedTotals, Option<String>), ActionError> {
+        let selection = self.explicit_selection()?;
+        let is_confirmed = self.confirm;
+        run_to_completion(async move { requeue(&app, &selection, is_confirmed).await }).await
+    }
+
+    /// Deletes the selected letters.
+    pub(super) async fn remove(&self, app: &App) -> Result<MovedTotals, ActionError> {
+        let selection = self.explicit_selection()?;
+        let store = open_store(app);
+        run_to_completion(async move { store.remove(&selection).await }).await
+    }
+}
+
+impl From<SelectionError> for ActionError {
+    fn from(error: SelectionError) -> Self {
+        Self(StatusCode::BAD_REQUEST, error.to_string())
+    }
+}
+
+impl From<DeadLetterError> for ActionError {
+    fn from(error: DeadLetterError) -> Self {
+        let status = match error {
+            DeadLetterError::Unconfirmed { .. } => StatusCode::CONFLICT,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self(status, error.to_string())
     }
 }
 
@@ -84,7 +127,7 @@ pub(super) async fn list(
     }
     let selection = match query.selection() {
         Ok(selection) => selection,
-        Err(reason) => return bad_request(reason),
+        Err(reason) => return ActionError::from(reason).into_response(),
     };
     let array = stream_array(open_store(&app).scan(&selection), query.body);
     (
@@ -113,22 +156,18 @@ fn stream_array(
 pub(super) async fn replay(
     State(app): State<Arc<App>>,
     Query(query): Query<DeadLetterQuery>,
-) -> Response {
-    match query.explicit_selection() {
-        Ok(selection) => match requeue(&app, &selection, query.confirm).await {
-            Ok((MovedTotals { letters, items }, Some(warning))) => {
-                Json(json!({ "letters": letters, "items": items, "warning": warning }))
-                    .into_response()
-            }
-            result => totals_response(result.map(|(moved, _)| moved)),
-        },
-        Err(reason) => bad_request(reason),
+) -> Result<Json<Value>, ActionError> {
+    let (MovedTotals { letters, items }, warning) = query.replay(app).await?;
+    let mut response = json!({ "letters": letters, "items": items });
+    if let Some(warning) = warning {
+        response["warning"] = warning.into();
     }
+    Ok(Json(response))
 }
 
 /// Replays dead letters and wakes their destinations. Also returns a warning if a destination is no
 /// longer configured, because its data then stays queued.
-pub(super) async fn requeue(
+async fn requeue(
     app: &App,
     selection: &DeadLetterSelection,
     is_confirmed: bool,
@@ -167,33 +206,11 @@ pub(super) async fn requeue(
 pub(super) async fn remove(
     State(app): State<Arc<App>>,
     Query(query): Query<DeadLetterQuery>,
-) -> Response {
-    match query.explicit_selection() {
-        Ok(selection) => totals_response(open_store(&app).remove(&selection).await),
-        Err(reason) => bad_request(reason),
-    }
+) -> Result<Json<Value>, ActionError> {
+    let MovedTotals { letters, items } = query.remove(&app).await?;
+    Ok(Json(json!({ "letters": letters, "items": items })))
 }
 
-fn open_store(app: &App) -> DeadLetters {
+pub(super) fn open_store(app: &App) -> DeadLetters {
     DeadLetters::of_gateway(app.services())
-}
-
-fn totals_response(moved: Result<MovedTotals, DeadLetterError>) -> Response {
-    match moved {
-        Ok(MovedTotals { letters, items }) => {
-            Json(json!({ "letters": letters, "items": items })).into_response()
-        }
-        Err(reason @ DeadLetterError::Unconfirmed { .. }) => {
-            (StatusCode::CONFLICT, format!("{reason}\n")).into_response()
-        }
-        Err(reason) => unavailable_response(&reason),
-    }
-}
-
-fn bad_request(reason: SelectionError) -> Response {
-    (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response()
-}
-
-fn unavailable_response(reason: &DeadLetterError) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }

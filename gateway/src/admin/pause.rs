@@ -11,7 +11,7 @@ use axum::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::pages::component_id;
+use super::{action::ActionError, pages::component_id};
 use crate::app::App;
 
 /// Query parameters that select a destination.
@@ -29,20 +29,11 @@ pub(super) enum PauseAction {
     Resume,
 }
 
-/// The response to a request that changed nothing.
-pub(super) struct PauseError(StatusCode, String);
-
-impl IntoResponse for PauseError {
-    fn into_response(self) -> Response {
-        (self.0, format!("{}\n", self.1)).into_response()
-    }
-}
-
 /// `POST /api/v0/queues/pause`
 pub(super) async fn pause(
     State(app): State<Arc<App>>,
     Query(query): Query<PauseQuery>,
-) -> Result<Response, PauseError> {
+) -> Result<Response, ActionError> {
     apply_action(&app, &query, PauseAction::Pause).await?;
     Ok(Json(json!({ "paused": query.component })).into_response())
 }
@@ -51,7 +42,7 @@ pub(super) async fn pause(
 pub(super) async fn resume(
     State(app): State<Arc<App>>,
     Query(query): Query<PauseQuery>,
-) -> Result<Response, PauseError> {
+) -> Result<Response, ActionError> {
     apply_action(&app, &query, PauseAction::Resume).await?;
     Ok(Json(json!({ "resumed": query.component })).into_response())
 }
@@ -61,7 +52,7 @@ pub(super) async fn apply_action(
     app: &App,
     query: &PauseQuery,
     action: PauseAction,
-) -> Result<(), PauseError> {
+) -> Result<(), ActionError> {
     let ledger = app.services().ledger().clone();
     let name = query.component.clone();
     let known: Vec<String> = match action {
@@ -75,10 +66,10 @@ pub(super) async fn apply_action(
     };
     let is_selected = |known: &String| *known == name || component_id(known) == name;
     if !known.iter().any(is_selected) {
-        let names = if known.is_empty() {
-            "no destination has a queue yet".to_owned()
-        } else {
-            format!("choose one of: {}", known.join(", "))
+        let names = match action {
+            _ if !known.is_empty() => format!("choose one of: {}", known.join(", ")),
+            PauseAction::Pause => "no destination has a queue yet".to_owned(),
+            PauseAction::Resume => "no destination is paused".to_owned(),
         };
         let component = component_id(&name);
         let message = match action {
@@ -91,7 +82,7 @@ pub(super) async fn apply_action(
             }
             PauseAction::Resume => format!("{name} is not paused; {names}"),
         };
-        return Err(PauseError(StatusCode::NOT_FOUND, message));
+        return Err(ActionError(StatusCode::NOT_FOUND, message));
     }
 
     let component = name.clone();
@@ -102,7 +93,7 @@ pub(super) async fn apply_action(
     let changed = changed.await.map_err(|error| error.to_string());
     changed
         .and_then(|changed| changed.map_err(|error| error.to_string()))
-        .map_err(|reason| PauseError(StatusCode::SERVICE_UNAVAILABLE, reason))?;
+        .map_err(|reason| ActionError(StatusCode::SERVICE_UNAVAILABLE, reason))?;
 
     match action {
         PauseAction::Pause => tracing::warn!(component, "delivery was paused by an operator"),

@@ -24,7 +24,22 @@ use crate::{
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerQuery {
     /// Requests a member's largest sources of data in the last `seconds`.
-    Cost { seconds: u64, order: ui::CostOrder },
+    Cost {
+        seconds: u64,
+        order: ui::CostOrder,
+        #[serde(default)]
+        destinations: crate::usage::DestinationFilter,
+    },
+    /// Requests the payload of a member's dead letter, for an operator who has or lacks a login.
+    DeadLetter {
+        letter: super::pages::LetterQuery,
+        is_logged_in: bool,
+    },
+    /// Requests a page of a member's [`ui::DeadLetterList`]s, for all destinations or one.
+    DeadLetters {
+        destination: Option<String>,
+        before: Option<u64>,
+    },
     /// Requests a member's targets and recent data that match a search.
     Missing(String),
     /// Requests a member's [`ui::OverviewPage`].
@@ -155,8 +170,22 @@ pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> 
 /// Returns this node's response as JSON.
 async fn respond_locally(app: &App, query: &PeerQuery) -> String {
     let response = match query {
-        PeerQuery::Cost { seconds, order } => {
-            serde_json::to_string(&super::pages::node_cost(app, *seconds, *order))
+        PeerQuery::Cost { seconds, order, destinations } => {
+            serde_json::to_string(&super::pages::node_cost(app, *seconds, *order, destinations))
+        }
+        PeerQuery::DeadLetter {
+            letter,
+            is_logged_in,
+        } => {
+            let content = Box::pin(super::pages::node_dead_letter(app, letter, *is_logged_in));
+            serde_json::to_string(&content.await)
+        }
+        PeerQuery::DeadLetters {
+            destination,
+            before,
+        } => {
+            let lists = super::pages::node_dead_letters(app, destination.as_deref(), *before);
+            serde_json::to_string(&Box::pin(lists).await)
         }
         PeerQuery::Missing(text) => {
             serde_json::to_string(&Box::pin(super::pages::search_node(app, text)).await)

@@ -6,15 +6,18 @@ use axum::{
     Json,
     extract::{Path, Query, State},
     http::StatusCode,
-    response::{IntoResponse, Response},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::action::{ActionError, run_to_completion};
 use crate::{
     app::App,
     batch::Tenant,
-    delivery::{QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector},
+    delivery::{
+        PlannedRecords, QueueAdmin, QueueContents, QueueOperation, QueueOperationError,
+        QueueSelector,
+    },
 };
 
 /// The parameters of the queue routes.
@@ -33,18 +36,11 @@ pub(super) struct QueueQuery {
     /// Without it, the response only shows the data that would be affected.
     #[serde(default)]
     pub(super) confirm: bool,
+    /// The `plan` of an earlier response. Only the records that it showed are affected.
+    plan: Option<String>,
 }
 
-/// An error response with a plain-text message.
-pub(super) struct QueueApiError(StatusCode, pub(super) String);
-
-impl IntoResponse for QueueApiError {
-    fn into_response(self) -> Response {
-        (self.0, format!("{}\n", self.1)).into_response()
-    }
-}
-
-impl From<QueueOperationError> for QueueApiError {
+impl From<QueueOperationError> for ActionError {
     fn from(error: QueueOperationError) -> Self {
         let status = match error {
             QueueOperationError::NoMatch => StatusCode::NOT_FOUND,
@@ -57,12 +53,12 @@ impl From<QueueOperationError> for QueueApiError {
     }
 }
 
-fn bad_request(message: impl Into<String>) -> QueueApiError {
-    QueueApiError(StatusCode::BAD_REQUEST, message.into())
+fn bad_request(message: impl Into<String>) -> ActionError {
+    ActionError(StatusCode::BAD_REQUEST, message.into())
 }
 
 impl QueueQuery {
-    pub(super) fn selector(&self) -> Result<QueueSelector, QueueApiError> {
+    pub(super) fn selector(&self) -> Result<QueueSelector, ActionError> {
         let signal = self.signal.as_deref().map(|signal| {
             let expected = "expected logs, metrics, profiles or traces";
             signal
@@ -77,7 +73,7 @@ impl QueueQuery {
         })
     }
 
-    fn operation(&self, name: &str) -> Result<QueueOperation, QueueApiError> {
+    fn operation(&self, name: &str) -> Result<QueueOperation, ActionError> {
         if self.component.is_none() {
             return Err(bad_request("the parameter component is required"));
         }
@@ -95,7 +91,7 @@ impl QueueQuery {
                 "invalid parameters: move and retag require `to`, and only skip accepts `records`, \
                  which must be at least 1",
             )),
-            _ => Err(QueueApiError(
+            _ => Err(ActionError(
                 StatusCode::NOT_FOUND,
                 format!("unknown operation {name:?}: expected skip, drop, move or retag"),
             )),
@@ -107,18 +103,23 @@ impl QueueQuery {
         &self,
         app: &App,
         name: &str,
-    ) -> Result<Vec<QueueContents>, QueueApiError> {
+    ) -> Result<Vec<QueueContents>, ActionError> {
         let selector = self.selector()?;
         let operation = self.operation(name)?;
         let admin = QueueAdmin::new(app.services());
         if !self.confirm {
             return Ok(admin.plan(&selector, &operation).await?);
         }
-        // In a task of its own, so that it finishes if the client disconnects.
-        let applied =
-            engine::task::spawn(async move { admin.apply(&selector, &operation).await }).await;
-        let failed = |error| QueueApiError(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
-        Ok(applied.map_err(failed)??)
+        let planned = self.plan.as_deref().map(|plan| {
+            PlannedRecords::parse(plan).ok_or_else(|| {
+                bad_request(format!(
+                    "invalid plan {plan:?}: expected the plan in a response without confirm=true"
+                ))
+            })
+        });
+        let planned = planned.transpose()?;
+        run_to_completion(async move { admin.apply_within(&selector, &operation, planned).await })
+            .await
     }
 }
 
@@ -126,7 +127,7 @@ impl QueueQuery {
 pub(super) async fn list(
     State(app): State<Arc<App>>,
     Query(query): Query<QueueQuery>,
-) -> Result<Json<Value>, QueueApiError> {
+) -> Result<Json<Value>, ActionError> {
     let queues = QueueAdmin::new(app.services()).list(&query.selector()?);
     Ok(Json(json!({ "queues": to_json(&queues) })))
 }
@@ -136,11 +137,13 @@ pub(super) async fn change(
     State(app): State<Arc<App>>,
     Path(operation): Path<String>,
     Query(query): Query<QueueQuery>,
-) -> Result<Json<Value>, QueueApiError> {
+) -> Result<Json<Value>, ActionError> {
     let queues = query.run(&app, &operation).await?;
-    Ok(Json(
-        json!({ "applied": query.confirm, "queues": to_json(&queues) }),
-    ))
+    let mut response = json!({ "applied": query.confirm, "queues": to_json(&queues) });
+    if !query.confirm {
+        response["plan"] = PlannedRecords::of_plan(&queues).to_string().into();
+    }
+    Ok(Json(response))
 }
 
 fn to_json(queues: &[QueueContents]) -> Vec<Value> {

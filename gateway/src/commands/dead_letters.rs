@@ -35,6 +35,7 @@ async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandE
         signal: options.signal,
         tenant: options.tenant.clone(),
         ids: options.ids.iter().cloned().collect(),
+        ..DeadLetterSelection::default()
     };
 
     let changes = matches!(

@@ -24,12 +24,25 @@ impl PageContext {
     /// Renders the payload of a dead letter below the backend's error message.
     pub fn dead_letter(&self, destination: &str, error: &str, payload: &str) -> String {
         let content = html! {
-            h1 { "Dead letter of " (name(destination)) }
+            h1 { "Dead letter of " (name(destination.trim_end_matches('#'))) }
             p.error { (error) }
             pre.code { (payload) }
             p { a href=(self.link("/queues#dead-letters")) { "All dead letters" } }
         };
         self.page(NavigationTab::Queues, "Dead letter", &content)
+    }
+
+    /// Renders the error message of an action.
+    pub fn failure(&self, message: &str) -> String {
+        let content = html! {
+            h1 { "The request failed" }
+            p.error role="alert" { (inline_code(message)) }
+            p {
+                "Back to the " a href=(self.link("/queues")) { "queues" }
+                " or the " a href=(self.link("/graph")) { "pipeline" } "."
+            }
+        };
+        self.form_page(NavigationTab::Queues, "Error", &content)
     }
 }
 

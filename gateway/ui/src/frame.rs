@@ -156,7 +156,7 @@ impl PageContext {
     /// Renders a "not found" page.
     pub fn missing(&self, sentence: &str) -> String {
         let content = html! {
-            h1 { (sentence) }
+            h1 { (inline_code(sentence)) }
             p { a href=(self.link("/graph")) { "All components" } }
         };
         self.page(NavigationTab::Pipeline, "Not found", &content)
@@ -215,11 +215,12 @@ pub(crate) fn name(id: &str) -> Markup {
     html! { @for part in id.split_inclusive(['.', '/']) { (part) wbr; } }
 }
 
-/// Renders text in which backticks delimit code.
+/// Renders text in which pairs of backticks delimit code.
 pub(crate) fn inline_code(text: &str) -> Markup {
+    let last = text.matches('`').count();
     html! {
         @for (index, part) in text.split('`').enumerate() {
-            @if index % 2 == 1 { code { (part) } } @else { (part) }
+            @if index % 2 == 0 { (part) } @else if index == last { "`" (part) } @else { code { (part) } }
         }
     }
 }
@@ -235,7 +236,7 @@ pub(crate) fn verdict(state: DisplayState, sentence: &str, more: &Markup) -> Mar
         section.verdict.(state.class()) {
             (state.mark())
             // A headline without spaces is an ID.
-            div { h1 { @if sentence.contains(' ') { (sentence) } @else { (name(sentence)) } } (more) }
+            div { h1 { @if sentence.contains(' ') { (inline_code(sentence)) } @else { (name(sentence)) } } (more) }
         }
     }
 }
@@ -252,6 +253,12 @@ pub(crate) mod tests {
             version: "1".into(),
             now: SystemTime::UNIX_EPOCH,
         }
+    }
+
+    #[test]
+    fn only_pairs_of_backticks_are_code() {
+        let rendered = inline_code("run `a <b>`, not `c").into_string();
+        assert_eq!(rendered, "run <code>a &lt;b&gt;</code>, not `c");
     }
 
     #[test]

@@ -5,7 +5,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
     PageContext,
-    frame::{NavigationTab, name},
+    frame::{NavigationTab, inline_code, name},
+    queues::{action_form, exact_name},
     units,
 };
 
@@ -14,6 +15,8 @@ use crate::{
 pub struct ManageQueuePage {
     /// The component ID, followed by `#NAME` if it has several endpoints.
     pub destination: String,
+    /// The `component` parameter that selects the queue.
+    pub selector: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
     /// The tenant; empty if the data has none.
@@ -37,14 +40,15 @@ pub struct PlannedChange {
     pub operation: String,
     /// The target destination or tenant.
     pub to: Option<String>,
-    /// The query string that describes the change.
+    /// The query string that applies the change to the records that are shown.
     pub query: String,
 }
 
 /// The link to the page of a queue.
 pub(crate) fn link(frame: &PageContext, destination: &str, signal: &str, tenant: &str) -> String {
+    let destination = exact_name(destination);
     let [destination, tenant] =
-        [destination, tenant].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        [destination.as_str(), tenant].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
     frame.link(&format!(
         "/queues/manage?component={destination}&signal={signal}&tenant={tenant}"
     ))
@@ -61,7 +65,7 @@ impl ManageQueuePage {
         let content = html! {
             h1 { "Queue of " (name(&self.destination)) }
             p.note { "Signal: " (self.signal) @if !self.tenant.is_empty() { ", tenant: " (self.tenant) } }
-            @if let Some(error) = &self.error { p role="alert" { (error) } }
+            @if let Some(error) = &self.error { p.error role="alert" { (inline_code(error)) } }
             @match &self.plan {
                 Some(plan) => (Self::confirmation(frame, plan, &amount)),
                 None => { p { "Pending: " (amount) "." } (self.forms(frame)) },
@@ -77,7 +81,7 @@ impl ManageQueuePage {
             html! {
                 h2 { (title) }
                 form.actions method="get" action=(frame.link(&format!("/queues/manage/{operation}"))) {
-                    input type="hidden" name="component" value=(self.destination);
+                    input type="hidden" name="component" value=(self.selector);
                     input type="hidden" name="signal" value=(self.signal);
                     input type="hidden" name="tenant" value=(self.tenant);
                     (field)
@@ -102,10 +106,7 @@ impl ManageQueuePage {
     }
 
     fn confirmation(frame: &PageContext, plan: &PlannedChange, amount: &str) -> Markup {
-        let path = format!(
-            "/queues/manage/{}?{}&confirm=true",
-            plan.operation, plan.query
-        );
+        let path = format!("/queues/manage/{}?{}", plan.operation, plan.query);
         html! {
             p {
                 @match (plan.operation.as_str(), &plan.to) {
@@ -114,7 +115,8 @@ impl ManageQueuePage {
                     (_, None) => { "This permanently deletes " (amount) "." },
                 }
             }
-            form.actions method="post" action=(frame.link(&path)) { button.danger { "Confirm" } }
+            p.note { "Data that arrives after this page was opened is not affected." }
+            (action_form(frame, &path, &html! { button.danger { "Confirm" } }))
         }
     }
 }

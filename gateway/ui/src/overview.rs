@@ -98,9 +98,9 @@ pub struct DiskCapacity {
     pub owed: u64,
     /// Bytes that can be added before new data is refused.
     pub free: Option<u64>,
-    /// The time until the first limit is reached at the recent ingest rate, if all delivery stopped.
+    /// The time until the first limit in the current outage, or else if all delivery stopped.
     pub lasts: Option<Duration>,
-    /// That limit in words, unless it is the free space.
+    /// That limit in words.
     pub limit: Option<String>,
 }
 
@@ -296,7 +296,7 @@ impl OverviewPage {
                             div {
                                 a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
                                 p { "Destinations rejected up to " (units::items(self.dead_letters, "")) "." }
-                                @if !self.dead_letter_nodes.is_empty() { p { "See the Queues page on " (self.dead_letter_nodes.join(", ")) "." } }
+                                @if !self.dead_letter_nodes.is_empty() { p { "They are stored on " (self.dead_letter_nodes.join(", ")) "." } }
                             }
                         }
                     }

@@ -6,9 +6,9 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
-    DisplayState, PageContext, PageSelection,
+    DeadLetterSection, DisplayState, PageContext, PageSelection,
     chart::tenths,
-    frame::{NavigationTab, name, nothing},
+    frame::{NavigationTab, inline_code, name, nothing},
     manage_queue, units,
 };
 
@@ -24,10 +24,8 @@ pub struct QueuesPage {
     pub totals: Vec<QueueRow>,
     /// The cluster members that `totals` covers.
     pub selection: PageSelection,
-    /// The newest dead letters. The list may be truncated.
-    pub letters: Vec<DeadLetterRow>,
-    /// The number of dead-lettered items per destination.
-    pub dead_letter_items: Vec<(String, u64)>,
+    /// The dead letters of the selected cluster members.
+    pub dead_letters: DeadLetterSection,
     /// The action to confirm, if the operator has just performed one.
     pub done: Option<CompletedAction>,
 }
@@ -95,63 +93,44 @@ pub struct RetryableFailure {
     pub again: SystemTime,
 }
 
-/// A request, or part of one, that a destination permanently rejected.
-#[derive(Clone, Debug)]
-pub struct DeadLetterRow {
-    /// The dead letter's ID.
-    pub id: String,
-    /// The destination that rejected it.
-    pub destination: String,
-    /// Its signal.
-    pub signal: String,
-    /// The tenant.
-    pub tenant: String,
-    /// The number of dead-lettered items.
-    pub items: u64,
-    /// The number of items in the request, if the destination stored a part of it.
-    pub request_items: Option<u64>,
-    /// The stored size in bytes.
-    pub bytes: u64,
-    /// The reason code.
-    pub reason: String,
-    /// The destination's error message.
-    pub words: String,
-    /// When it was rejected.
-    pub refused: SystemTime,
-}
-
 /// An action that an operator has just performed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompletedAction {
-    /// This many dead letters were requeued.
-    Replayed(u64),
+    /// Dead letters were requeued.
+    Replayed {
+        /// Their number.
+        letters: u64,
+        /// Why their data stays queued, if it does.
+        warning: Option<String>,
+    },
     /// This many dead letters were deleted.
     Removed(u64),
     /// Delivery to this destination was paused.
     Paused(String),
     /// Delivery to this destination was resumed.
     Resumed(String),
+    /// Queued data was deleted or moved.
+    QueueChanged {
+        /// The number of items.
+        items: u64,
+        /// The destination or tenant that received them, unless they were deleted.
+        to: Option<String>,
+    },
 }
 
 impl QueuesPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
-        let refresh = match &self.selection.node {
-            Some(node) => format!("/queues?only=queues&node={}", percent_encoded(node)),
-            None => "/queues?only=queues".to_owned(),
-        };
-
         let content = html! {
             h1 { "Queues" }
-            @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (done.sentence()) } }
-            // Only the queues refresh automatically, because dead letters are read from disk.
-            section #queued data-fresh=(frame.link(&refresh)) {
+            section #queued data-fresh="" {
+                @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (inline_code(&done.sentence())) } }
                 (self.selection.node_links())
                 @if self.selection.members.len() > 1 {
                     @if self.totals.is_empty() { (nothing("The selected nodes have no queues.")) }
                     @else { (Self::table(frame, &self.totals)) }
                     h2 { "This node" }
-                    p.note { "The queues, buttons and dead letters below belong to " (frame.node) " only." }
+                    p.note { "The queues and buttons in this table belong to " (frame.node) " only." }
                 }
                 @if self.queues.is_empty() {
                     (nothing("There are no queues yet. A destination's queue is created with its \
@@ -160,17 +139,7 @@ impl QueuesPage {
                     p.note { "Accepted data stays on disk until it has been delivered." }
                     (Self::table(frame, &self.queues))
                 }
-            }
-            h2 #dead-letters { "Dead letters" }
-            @if self.dead_letter_items.is_empty() {
-                (nothing("No dead letters are stored."))
-            } @else {
-                p.note {
-                    "The destination permanently rejected this data. Fix the cause and replay \
-                     it, or delete it. A partly stored request counts in full, unless the \
-                     destination reported how many items it rejected."
-                }
-                @for (destination, items) in &self.dead_letter_items { (self.refused(frame, destination, *items)) }
+                (self.dead_letters.render(frame))
             }
         };
         frame.page(NavigationTab::Queues, "Queues", &content)
@@ -205,54 +174,29 @@ impl QueuesPage {
             }
         }
     }
-
-    /// Renders the dead letters of one destination.
-    fn refused(&self, frame: &PageContext, destination: &str, items: u64) -> Markup {
-        let letters: Vec<&DeadLetterRow> = self
-            .letters
-            .iter()
-            .filter(|letter| letter.destination == destination)
-            .collect();
-        let all = format!("component={}", percent_encoded(destination));
-        html! {
-            section.letters {
-                div.head {
-                    h3 { a.id href=(frame.component(component(destination))) { (name(destination)) } " rejected " (units::items(items, "")) }
-                    (render_actions(frame, &all, "all"))
-                }
-                div.scroll {
-                    table.cards {
-                        thead { tr { th { "Response" } th { "Content" } th { "Rejected" } th { span.hidden { "Actions" } } } }
-                        tbody { @for letter in letters { (letter.row(frame)) } }
-                    }
-                }
-            }
-        }
-    }
 }
 
 /// Returns the component ID of a destination.
-fn component(destination: &str) -> &str {
+pub(crate) fn component(destination: &str) -> &str {
     destination.split('#').next().unwrap_or_default()
 }
 
-fn percent_encoded(text: &str) -> impl std::fmt::Display {
+/// Returns the name that selects only this destination. A component ID also selects its endpoints.
+pub(crate) fn exact_name(destination: &str) -> String {
+    let separator = if destination.contains('#') { "" } else { "#" };
+    format!("{destination}{separator}")
+}
+
+pub(crate) fn percent_encoded(text: &str) -> impl std::fmt::Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-/// Renders the buttons for the dead letters that a query selects. Deleting needs a second click.
-fn render_actions(frame: &PageContext, query: &str, what: &str) -> Markup {
+/// Renders the form of an action. It names this node, because it must not apply to another one.
+pub(crate) fn action_form(frame: &PageContext, path: &str, button: &Markup) -> Markup {
     html! {
-        div.actions {
-            form method="post" action={ (frame.link("/queues/replay")) "?" (query) } {
-                button { "Replay " (what) }
-            }
-            details {
-                summary { "Delete " (what) }
-                form method="post" action={ (frame.link("/queues/remove")) "?" (query) } {
-                    button.danger { "Delete permanently" }
-                }
-            }
+        form.actions method="post" action=(frame.link(path)) {
+            input type="hidden" name="node" value=(frame.node);
+            (button)
         }
     }
 }
@@ -320,18 +264,15 @@ impl QueueRow {
             Some((paused, _)) => ("/queues/resume", "Resume", paused),
             None => ("/queues/pause", "Pause", &self.destination),
         };
-        let action = format!("{}?component={}", frame.link(path), percent_encoded(meant));
-        html! {
-            @if self.can_be_paused {
-                form.actions method="post" action=(action) {
-                    button {
-                        (word)
-                        // Endpoints that were paused together are resumed together.
-                        @if *meant == self.destination { span.hidden { " the delivery to " (meant) } } @else { " " (meant) }
-                    }
-                }
+        let path = format!("{path}?component={}", percent_encoded(meant));
+        let button = html! {
+            button {
+                (word)
+                // Endpoints that were paused together are resumed together.
+                @if *meant == self.destination { span.hidden { " the delivery to " (meant) } } @else { " " (meant) }
             }
-        }
+        };
+        html! { @if self.can_be_paused { (action_form(frame, &path, &button)) } }
     }
 
     fn room(&self) -> Markup {
@@ -362,47 +303,26 @@ impl RetryableFailure {
     }
 }
 
-/// Describes a dead letter that holds a partly stored request. If the backend gave no count, `items`
-/// equals `request_items`.
-pub fn describe_partly_stored(items: u64, request_items: u64) -> String {
-    if items < request_items {
-        format!("partly stored, {items} of {request_items} items rejected")
-    } else {
-        format!("partly stored, up to {request_items} items rejected")
-    }
-}
-
-impl DeadLetterRow {
-    fn row(&self, frame: &PageContext) -> Markup {
-        html! {
-            tr {
-                td { (self.words) " " span.label { (self.reason) } }
-                td {
-                    a href={ (frame.link("/queues/dead-letter")) "?id=" (percent_encoded(&self.id)) "&component=" (percent_encoded(&self.destination)) } {
-                        (units::items(self.items, &self.signal))
-                    }
-                    ", " (units::bytes(self.bytes))
-                    @if let Some(all) = self.request_items { p.note { (describe_partly_stored(self.items, all)) } }
-                    @if !self.tenant.is_empty() { p.note { "of " (self.tenant) } }
-                }
-                td.nowrap { (frame.ago(self.refused)) " ago" }
-                td { (render_actions(frame, &format!("id={}", percent_encoded(&self.id)), "it")) }
-            }
-        }
-    }
-}
-
 impl CompletedAction {
     fn sentence(&self) -> String {
-        let (letters, what) = match self {
-            Self::Replayed(letters) => (*letters, "replayed"),
-            Self::Removed(letters) => (*letters, "deleted"),
-            Self::Paused(name) => return format!("Delivery to {name} is paused."),
-            Self::Resumed(name) => return format!("Delivery to {name} is resumed."),
+        let count = |number: u64, noun: &str| match number {
+            1 => format!("1 {noun} was"),
+            many => format!("{} {noun}s were", units::whole(many)),
         };
-        match letters {
-            1 => format!("1 dead letter was {what}."),
-            many => format!("{} dead letters were {what}.", units::whole(many)),
+        match self {
+            Self::Replayed { letters: 0, .. } | Self::Removed(0) | Self::QueueChanged { items: 0, .. } => {
+                "Nothing more was changed: the data that the page showed was already gone, or the page was outdated.".to_owned()
+            }
+            Self::Replayed { letters, warning } => format!(
+                "{} replayed: {}.",
+                count(*letters, "dead letter"),
+                warning.as_deref().unwrap_or("data that is rejected again returns to the list below")
+            ),
+            Self::Removed(letters) => format!("{} deleted.", count(*letters, "dead letter")),
+            Self::Paused(name) => format!("Delivery to {name} is paused."),
+            Self::Resumed(name) => format!("Delivery to {name} is resumed."),
+            Self::QueueChanged { items, to: None } => format!("{} deleted.", count(*items, "item")),
+            Self::QueueChanged { items, to: Some(to) } => format!("{} moved to {to}.", count(*items, "item")),
         }
     }
 }
@@ -451,18 +371,6 @@ mod tests {
     #[test]
     fn backend_messages_and_names_are_escaped() {
         let hostile = "\"><script>alert(1)</script>";
-        let letter = DeadLetterRow {
-            id: hostile.into(),
-            destination: hostile.into(),
-            signal: "logs".into(),
-            tenant: hostile.into(),
-            items: 1,
-            request_items: Some(4),
-            bytes: 10,
-            reason: hostile.into(),
-            words: hostile.into(),
-            refused: SystemTime::UNIX_EPOCH,
-        };
         let page = QueuesPage {
             queues: vec![QueueRow {
                 parked: Some(ParkedSummary {
@@ -471,15 +379,12 @@ mod tests {
                 }),
                 ..QueueRow::default()
             }],
-            letters: vec![letter],
-            dead_letter_items: vec![(hostile.into(), 1)],
             done: Some(CompletedAction::Removed(1)),
             ..QueuesPage::default()
         };
         let page = page.render(&crate::frame::tests::frame());
         assert!(!page.contains("<script>"), "{page}");
         assert!(page.contains("1 dead letter was deleted."));
-        assert!(page.contains("partly stored, 1 of 4 items rejected"));
         assert!(page.contains("parked at "));
     }
 }

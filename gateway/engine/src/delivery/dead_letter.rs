@@ -101,11 +101,12 @@ impl DeadLetter {
     /// Equal only for copies of one letter. A request that is resent after a crash can lose other
     /// items than before, so the ID alone does not identify a copy.
     fn fingerprint(&self) -> (u64, u64, u64) {
-        (
-            self.origin,
-            self.first,
-            xxhash_rust::xxh3::xxh3_64(&self.frame.bytes),
-        )
+        (self.origin, self.first, self.checksum())
+    }
+
+    /// A hash of the payload, which distinguishes letters that share an ID.
+    pub fn checksum(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.frame.bytes)
     }
 
     /// The uncompressed request body.

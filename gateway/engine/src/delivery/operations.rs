@@ -2,12 +2,14 @@
 
 mod ordered;
 mod pacing;
+mod planned;
 mod unread;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+pub use self::planned::PlannedRecords;
 use super::{
     accounts::QueuedAccounts,
     handoff::clear_rules_endpoint,
@@ -75,6 +77,8 @@ pub struct QueueContents {
     end: wal::Position,
     /// The WAL queues that hold the data.
     locations: Vec<QueueLocation>,
+    /// The records that `stats` counts.
+    planned: PlannedRecords,
 }
 
 /// Why a queue operation failed.
@@ -148,6 +152,14 @@ impl QueueOperation {
         }
     }
 
+    /// The most records that it takes from one destination, signal and tenant.
+    fn records_max(&self) -> u64 {
+        match self {
+            Self::Skip { records } => *records,
+            _ => u64::MAX,
+        }
+    }
+
     /// The destination and the key that receive the records of `source`.
     fn target(&self, source: &QueueContents) -> Option<(String, QueueKey)> {
         let mut destination = source.destination.clone();
@@ -181,22 +193,28 @@ impl QueueAdmin {
             })
         });
 
-        let selected = queues.filter_map(|mut stats| {
-            if let Some(unread) = self.services.shared_log().unread(&stats.name) {
+        let selected = queues.filter_map(|listed| {
+            let name = listed.name.as_str();
+            let (destination, key) = QueueKey::parse(name)
+                .filter(|(destination, key)| selector.matches(destination, key))?;
+            let queue = self.services.wal().find_queue(name)?;
+            // The amounts are read after the end, so that they include every record before it.
+            let end = queue.end();
+            let mut stats = queue.stats().ok()?;
+            let mut planned = PlannedRecords::default();
+            planned.set_end(name, end);
+            if let Some(unread) = self.services.shared_log().unread(name) {
+                planned.set_unread(name, unread.records);
                 unread.add_to_totals(&mut stats);
             }
-            let (destination, key) = QueueKey::parse(&stats.name)?;
-            let destination = destination.to_owned();
-            let end = self.services.wal().find_queue(&stats.name)?.end();
-            selector
-                .matches(&destination, &key)
-                .then_some(QueueContents {
-                    destination,
-                    key,
-                    locations: vec![QueueLocation::from_queue_name(&stats.name)],
-                    stats,
-                    end,
-                })
+            Some(QueueContents {
+                destination: destination.to_owned(),
+                key,
+                locations: vec![QueueLocation::from_queue_name(name)],
+                stats,
+                end,
+                planned,
+            })
         });
 
         let mut list: Vec<_> = selected.collect();
@@ -210,6 +228,7 @@ impl QueueAdmin {
             if is_pair {
                 first.stats.add(&second.stats);
                 first.locations.append(&mut second.locations);
+                first.planned.add(&second.planned);
             }
             is_pair
         });
@@ -297,6 +316,20 @@ impl QueueAdmin {
         selector: &QueueSelector,
         operation: &QueueOperation,
     ) -> Result<Vec<QueueContents>, QueueOperationError> {
+        self.apply_within(selector, operation, None).await
+    }
+
+    /// Like [`QueueAdmin::apply`], but affects only the records of an earlier plan, if one is given.
+    ///
+    /// # Errors
+    /// As [`QueueAdmin::apply`].
+    #[boxed]
+    pub async fn apply_within(
+        &self,
+        selector: &QueueSelector,
+        operation: &QueueOperation,
+        planned: Option<PlannedRecords>,
+    ) -> Result<Vec<QueueContents>, QueueOperationError> {
         let mut sources = self.plan(selector, operation).await?;
         for source in &mut sources {
             let target = match operation.target(source) {
@@ -316,8 +349,15 @@ impl QueueAdmin {
             source.stats.bytes = 0;
             for queue in self.oldest_first(source) {
                 let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
-                self.consume_with_unread(&queue, operation, target.as_ref(), source)
-                    .await?;
+                let target = target.as_ref();
+                if let Some(planned) = &planned {
+                    self.consume_planned(&queue, operation, target, source, planned)
+                        .await?;
+                } else {
+                    let records_max = operation.records_max();
+                    self.consume_with_unread(&queue, operation, target, source, records_max)
+                        .await?;
+                }
             }
 
             tracing::warn!(
@@ -329,18 +369,17 @@ impl QueueAdmin {
         Ok(sources)
     }
 
-    /// Takes records from the head of `queue` up to `done.end`, and counts them in `done`.
+    /// Takes records from the head of `queue` up to `done.end`, and counts them in `done` until it has
+    /// `records_max`.
     async fn consume(
         &self,
         queue: &wal::Queue,
         operation: &QueueOperation,
         target: Option<&wal::Queue>,
         done: &mut QueueContents,
+        records_max: u64,
     ) -> Result<(), QueueOperationError> {
-        let mut records_left = match operation {
-            QueueOperation::Skip { records } => records.saturating_sub(done.stats.records),
-            _ => u64::MAX,
-        };
+        let mut records_left = records_max.saturating_sub(done.stats.records);
 
         let mut reader = queue.reader()?;
         let mut barrier = None;
@@ -490,7 +529,13 @@ fn limit_to_oldest(
     queues: &[wal::Queue],
     limit: u64,
 ) -> Result<QueueContents, wal::Error> {
-    let QueueContents { stats, end, .. } = &mut contents;
+    let QueueContents {
+        stats,
+        end,
+        planned,
+        ..
+    } = &mut contents;
+    *planned = PlannedRecords::default();
     stats.records = 0;
     stats.items = 0;
     stats.bytes = 0;
@@ -504,7 +549,9 @@ fn limit_to_oldest(
                 stats.records += 1;
                 stats.items += record.items;
                 stats.bytes += record.payload.len() as u64;
-                *end = wal::Position::from_sequence(position.sequence() + 1).max(*end);
+                let after_record = wal::Position::from_sequence(position.sequence() + 1);
+                planned.set_end(queue.name(), after_record);
+                *end = after_record.max(*end);
             }
             next = after;
         }

@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use axum::{
     extract::Query,
-    http::StatusCode,
-    response::{IntoResponse, Redirect, Response},
+    response::{Redirect, Response},
 };
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use ui::{
-    CompletedAction, DeadLetterRow, PageSelection, ParkedSummary, QueueRow, QueuesPage,
+    CompletedAction, DeadLetterSection, PageSelection, ParkedSummary, QueueRow, QueuesPage,
     RetryableFailure,
 };
 
-use super::{PageRequest, cluster_totals::sum_queues};
+use super::{PageRequest, action::ActionRequest, cluster_totals::sum_queues, component_id};
 use crate::{
     admin::{
+        action::ActionError,
         dead_letters::DeadLetterQuery,
-        pause::{self, PauseAction, PauseError},
+        pause::{self, PauseAction, PauseQuery},
         peer_queries::{PeerQuery, query_selected},
         redact,
     },
@@ -26,45 +25,19 @@ use crate::{
         App,
         problems::{describe_lag, describe_parked},
     },
-    delivery::{DeadLetterSelection, DeadLetterStats, DeadLetters},
     ledger::{self, QueueBacklog},
 };
 
-/// Maximum number of dead letters shown per destination, to keep the page small.
-const SHOWN_MAX: usize = 50;
-
 #[derive(Deserialize)]
 pub(super) struct QueuePageParameters {
-    /// The number of dead letters that the previous action replayed.
-    replayed: Option<u64>,
-    /// The number of dead letters that the previous action removed.
-    removed: Option<u64>,
-    /// Whether the previous action paused or resumed a destination.
-    paused: Option<bool>,
-    /// The destination that the previous action paused or resumed.
-    component: Option<String>,
-    /// Set for a partial refresh, which omits the dead letters.
-    only: Option<String>,
+    /// The ID of the result of the previous action.
+    notice: Option<u64>,
+    /// The destination whose dead letters are continued.
+    destination: Option<String>,
+    /// The WAL position before which they are continued.
+    before: Option<u64>,
     /// The member whose totals are shown, or `None` for all.
     node: Option<String>,
-}
-
-impl QueuePageParameters {
-    fn done(&self) -> Option<CompletedAction> {
-        let letters = self.replayed.map(CompletedAction::Replayed);
-        let letters = letters.or(self.removed.map(CompletedAction::Removed));
-        let name = self
-            .component
-            .clone()
-            .unwrap_or_else(|| "the destination".to_owned());
-        letters.or(self.paused.map(|paused| {
-            if paused {
-                CompletedAction::Paused(name)
-            } else {
-                CompletedAction::Resumed(name)
-            }
-        }))
-    }
 }
 
 pub(super) async fn page(
@@ -80,29 +53,40 @@ pub(super) async fn page(
     }
     sort_queues(&mut queues);
 
-    let letters = DeadLetters::new(services.wal().clone());
-    let (listed, dead_items) = match parameters.only {
-        Some(_) => (Vec::new(), Vec::new()),
-        None => {
-            let listed = letters.list(&DeadLetterSelection::default()).await;
-            (listed.unwrap_or_default(), letters.items())
-        }
-    };
-
     let mut selection = PageSelection {
         node: parameters.node.clone(),
         ..PageSelection::default()
     };
-    let totals = cluster_queues(&request.app, &mut selection).await;
+    let (totals, dead_letters) = futures::join!(
+        Box::pin(cluster_queues(&request.app, &mut selection)),
+        Box::pin(cluster_dead_letters(&request.app, &parameters)),
+    );
     let page = QueuesPage {
         totals,
         selection,
         queues,
-        letters: listed.into_iter().flat_map(newest_letters).collect(),
-        dead_letter_items: dead_items,
-        done: parameters.done(),
+        dead_letters,
+        done: parameters.notice.and_then(|id| request.notices.take(id)),
     };
     request.respond(page.render(&request.frame))
+}
+
+/// Lists the dead letters of the selected members.
+async fn cluster_dead_letters(app: &App, parameters: &QueuePageParameters) -> DeadLetterSection {
+    let query = PeerQuery::DeadLetters {
+        destination: parameters.destination.clone(),
+        before: parameters.before,
+    };
+    let mut selection = PageSelection {
+        node: parameters.node.clone(),
+        ..PageSelection::default()
+    };
+    let nodes = query_selected(app, &query, &mut selection).await;
+    DeadLetterSection {
+        nodes,
+        selection,
+        is_continued: parameters.destination.is_some() || parameters.before.is_some(),
+    }
 }
 
 /// Returns this node's queues, summed over tenants.
@@ -192,80 +176,42 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
     })
 }
 
-/// Returns the newest dead letters of a destination.
-fn newest_letters(stats: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow> {
-    let DeadLetterStats { component, letters } = stats;
-    letters
-        .into_iter()
-        .rev()
-        .take(SHOWN_MAX)
-        .map(move |letter| DeadLetterRow {
-            id: letter.id(),
-            destination: component.clone(),
-            signal: letter.key.signal.to_string(),
-            tenant: letter.key.tenant.to_string(),
-            items: letter.items,
-            request_items: letter.request_items,
-            bytes: letter.frame.bytes.len() as u64,
-            words: redact::text(&letter.message).into_owned(),
-            reason: letter.reason,
-            refused: letter.refused_at,
-        })
+pub(super) async fn replay(
+    Query(query): Query<DeadLetterQuery>,
+    ActionRequest(request): ActionRequest,
+) -> Result<Redirect, ActionError> {
+    let (moved, warning) = query.replay(request.app.clone()).await?;
+    let letters = moved.letters;
+    Ok(request.redirect_after(CompletedAction::Replayed { letters, warning }))
 }
 
-pub(super) async fn replay(request: PageRequest, Query(query): Query<DeadLetterQuery>) -> Response {
-    let selection = match query.explicit_selection() {
-        Ok(selection) => selection,
-        Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
-    };
-    let moved = crate::admin::dead_letters::requeue(&request.app, &selection, false).await;
-    redirect_with_result(&request, "replayed", moved.map(|(moved, _)| moved.letters))
-}
-
-pub(super) async fn remove(request: PageRequest, Query(query): Query<DeadLetterQuery>) -> Response {
-    let letters = DeadLetters::new(request.app.services().wal().clone());
-    let selection = match query.explicit_selection() {
-        Ok(selection) => selection,
-        Err(reason) => return (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
-    };
-    let moved = letters.remove(&selection).await;
-    redirect_with_result(&request, "removed", moved.map(|moved| moved.letters))
+pub(super) async fn remove(
+    Query(query): Query<DeadLetterQuery>,
+    ActionRequest(request): ActionRequest,
+) -> Result<Redirect, ActionError> {
+    let moved = query.remove(&request.app).await?;
+    Ok(request.redirect_after(CompletedAction::Removed(moved.letters)))
 }
 
 pub(super) async fn pause(
-    request: PageRequest,
-    Query(query): Query<pause::PauseQuery>,
-) -> Result<Redirect, PauseError> {
+    Query(query): Query<PauseQuery>,
+    ActionRequest(request): ActionRequest,
+) -> Result<Redirect, ActionError> {
     pause::apply_action(&request.app, &query, PauseAction::Pause).await?;
-    Ok(confirm_pause(&request, &query.component, true))
+    Ok(request.redirect_after(CompletedAction::Paused(query.component)))
 }
 
 pub(super) async fn resume(
-    request: PageRequest,
-    Query(query): Query<pause::PauseQuery>,
-) -> Result<Redirect, PauseError> {
-    pause::apply_action(&request.app, &query, PauseAction::Resume).await?;
-    Ok(confirm_pause(&request, &query.component, false))
-}
-
-/// Redirects to the page with a confirmation that names the destination.
-fn confirm_pause(request: &PageRequest, component: &str, is_paused: bool) -> Redirect {
-    let prefix = &request.frame.prefix;
-    let component = utf8_percent_encode(component, NON_ALPHANUMERIC);
-    Redirect::to(&format!(
-        "{prefix}/queues?paused={is_paused}&component={component}"
-    ))
-}
-
-/// Redirects to the page, with the result of the action.
-fn redirect_with_result(
-    request: &PageRequest,
-    action: &str,
-    letters: Result<u64, crate::delivery::DeadLetterError>,
-) -> Response {
-    let prefix = &request.frame.prefix;
-    match letters {
-        Ok(letters) => Redirect::to(&format!("{prefix}/queues?{action}={letters}")).into_response(),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    Query(query): Query<PauseQuery>,
+    ActionRequest(request): ActionRequest,
+) -> Result<Redirect, ActionError> {
+    let name = query.component.as_str();
+    let pauses = request.app.services().ledger().paused_queues();
+    let is_paused = pauses.find_pause(name).is_some()
+        || pauses.all().any(|pause| component_id(&pause.name) == name);
+    // The second click of a double click finds it resumed, which is not an error.
+    if is_paused {
+        pause::apply_action(&request.app, &query, PauseAction::Resume).await?;
     }
+    Ok(request.redirect_after(CompletedAction::Resumed(query.component)))
 }

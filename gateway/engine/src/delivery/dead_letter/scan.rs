@@ -53,8 +53,8 @@ pub(super) async fn read_chunk(
     let (records, next) = peeked.await.unwrap_or(Err(wal::Error::Closed))?;
 
     let records = records.iter().filter(|(position, _)| *position < end);
-    let letters =
-        records.filter_map(|(position, record)| Some((*position, selection.select(record)?)));
+    let letters = records
+        .filter_map(|(position, record)| Some((*position, selection.select(*position, record)?)));
     Ok(LetterChunk {
         letters: letters.collect(),
         next: next.filter(|next| *next < end),
@@ -70,10 +70,29 @@ pub(super) async fn read_newest(
 ) -> Result<VecDeque<DeadLetter>, wal::Error> {
     let mut newest = VecDeque::new();
     let mut bytes = 0;
+    visit_newest(queue, selection, |_, mut letter| {
+        // A slice could keep a larger buffer alive.
+        letter.frame.bytes = Bytes::copy_from_slice(&letter.frame.bytes);
+        bytes += letter.frame.bytes.len();
+        newest.push_front(letter);
+        newest.len() < letters_max && bytes < bytes_max
+    })
+    .await?;
+    Ok(newest)
+}
+
+/// Passes the selected letters of a queue to `visit`, newest first, until it returns `false`.
+pub(super) async fn visit_newest(
+    queue: &wal::Queue,
+    selection: &DeadLetterSelection,
+    mut visit: impl FnMut(wal::Position, DeadLetter) -> bool,
+) -> Result<(), wal::Error> {
     let mut copies = CopyFilter::default();
+    let end = queue.end();
+    let end = selection.before.map_or(end, |before| before.min(end));
 
     // The WAL is only read forwards, so a range is halved until it fits in a chunk.
-    let mut ranges = vec![(queue.first_pending(), queue.end())];
+    let mut ranges = vec![(queue.first_pending(), end)];
     while let Some((start, end)) = ranges.pop() {
         let chunk = read_chunk(queue, start, end, selection).await?;
         if chunk.next.is_some() {
@@ -82,18 +101,13 @@ pub(super) async fn read_newest(
             continue;
         }
 
-        let letters = chunk.letters.into_iter().rev();
-        for (_, mut letter) in letters.filter(|(_, letter)| copies.insert(letter)) {
-            // A slice could keep a larger buffer alive.
-            letter.frame.bytes = Bytes::copy_from_slice(&letter.frame.bytes);
-            bytes += letter.frame.bytes.len();
-            newest.push_front(letter);
-            if newest.len() >= letters_max || bytes >= bytes_max {
-                return Ok(newest);
+        for (position, letter) in chunk.letters.into_iter().rev() {
+            if copies.insert(&letter) && !visit(position, letter) {
+                return Ok(());
             }
         }
     }
-    Ok(newest)
+    Ok(())
 }
 
 /// Reads all selected letters that exist when it is created, by destination and tenant.

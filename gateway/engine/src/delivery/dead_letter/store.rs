@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     DeadLetter,
-    scan::{DeadLetterScan, read_newest},
+    scan::{DeadLetterScan, read_newest, visit_newest},
     sweep::{DeadLetterAction, LetterSweep},
 };
 use crate::{
@@ -34,7 +34,8 @@ const LIST_LETTERS_MAX: usize = 10_000;
 /// A filter for dead letters. Fields that are not set match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetterSelection {
-    /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`.
+    /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`. `ID#` is the
+    /// destination without a name.
     pub component: Option<String>,
     /// The signal.
     pub signal: Option<Signal>,
@@ -42,6 +43,10 @@ pub struct DeadLetterSelection {
     pub tenant: Option<String>,
     /// The IDs.
     pub ids: BTreeSet<String>,
+    /// The [checksum](DeadLetter::checksum).
+    pub checksum: Option<u64>,
+    /// Selects only letters that are stored before this position.
+    pub before: Option<wal::Position>,
 }
 
 /// The amount that was replayed or removed.
@@ -75,14 +80,22 @@ pub struct DeadLetters {
 impl DeadLetterSelection {
     /// Decodes a record of a selected destination if its letter matches. Letters that a newer
     /// version wrote never do.
-    pub(super) fn select(&self, record: &wal::Record) -> Option<DeadLetter> {
+    pub(super) fn select(
+        &self,
+        position: wal::Position,
+        record: &wal::Record,
+    ) -> Option<DeadLetter> {
         let letter = DeadLetter::decode(record)
             .inspect_err(|reason| tracing::warn!("skipping a dead letter: {reason}"))
             .ok()?;
         let tenant = letter.key.tenant.as_str();
         let is_selected = self.signal.is_none_or(|signal| signal == letter.key.signal)
             && self.tenant.as_deref().is_none_or(|name| name == tenant)
-            && (self.ids.is_empty() || self.ids.contains(&letter.id()));
+            && (self.ids.is_empty() || self.ids.contains(&letter.id()))
+            && self
+                .checksum
+                .is_none_or(|checksum| checksum == letter.checksum())
+            && self.before.is_none_or(|before| position < before);
         is_selected.then_some(letter)
     }
 }
@@ -220,6 +233,31 @@ impl DeadLetters {
         Ok(lists.collect())
     }
 
+    /// Summarizes the `count` selected letters that were stored last. Returns them newest first, with
+    /// their positions.
+    ///
+    /// # Errors
+    /// Fails if they cannot be read at the moment.
+    pub async fn newest<T>(
+        &self,
+        selection: &DeadLetterSelection,
+        count: usize,
+        summarize: fn(DeadLetter) -> T,
+    ) -> Result<Vec<(wal::Position, T)>, DeadLetterError> {
+        let mut newest = BTreeMap::new();
+        for (_, queue) in self.queues(selection) {
+            visit_newest(&queue, selection, |position, letter| {
+                newest.insert(position, summarize(letter));
+                if newest.len() > count {
+                    newest.pop_first();
+                }
+                newest.len() < count || newest.range(..position).next().is_some()
+            })
+            .await?;
+        }
+        Ok(newest.into_iter().rev().collect())
+    }
+
     /// Reads the selected letters one by one.
     pub fn scan(&self, selection: &DeadLetterSelection) -> DeadLetterScan {
         DeadLetterScan::new(self.queues(selection), selection.clone())
@@ -313,7 +351,11 @@ impl DeadLetters {
             let Some((tenant, destination)) = parse_dead_letters_name(&stats.name) else {
                 continue;
             };
-            let is_destination = |name| name == destination || name == component_of(destination);
+            let is_destination = |name: &str| {
+                name == destination
+                    || name == component_of(destination)
+                    || name.strip_suffix('#') == Some(destination)
+            };
             let is_tenant = |name| name == tenant || tenant.is_empty();
             if selection.component.as_deref().is_none_or(is_destination)
                 && selection.tenant.as_deref().is_none_or(is_tenant)
@@ -694,6 +736,48 @@ mod tests {
             assert_eq!(letters.list(&selection).await.unwrap().len(), expected);
         }
         wal.close();
+    }
+
+    #[tokio::test]
+    async fn pages_cover_the_letters_of_all_tenants_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, 1000 * BUDGET);
+        for origin in 1..=20 {
+            write_each(&store, if origin % 3 == 0 { "a" } else { "b" }, [origin]).await;
+        }
+        let mut selection = DeadLetterSelection::default();
+        let mut origins = Vec::new();
+        for length in [7, 7, 6, 0] {
+            let page = store.newest(&selection, 7, |letter| letter.origin).await;
+            let page = page.unwrap();
+            assert_eq!(page.len(), length);
+            selection.before = page.last().map(|(position, _)| *position);
+            origins.extend(page.into_iter().map(|(_, origin)| origin));
+        }
+        assert!(origins.into_iter().eq((1..=20).rev()));
+        store.wal.close();
+    }
+
+    #[tokio::test]
+    async fn one_of_several_letters_with_one_id_can_be_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(&directory, BUDGET);
+        let mut both = [sample_letter(1), sample_letter(1)];
+        both[1].frame.bytes = "more".into();
+        for destination in ["x", "x#a"] {
+            store.write_dead_letters(destination, &both).await.unwrap();
+        }
+        let selection = DeadLetterSelection {
+            component: Some("x#".to_owned()),
+            ids: [both[1].id()].into(),
+            checksum: Some(both[1].checksum()),
+            ..DeadLetterSelection::default()
+        };
+        for letters in [1, 0] {
+            assert_eq!(store.remove(&selection).await.unwrap().letters, letters);
+        }
+        assert_eq!(store.items(), [("x".to_owned(), 1), ("x#a".to_owned(), 2)]);
+        store.wal.close();
     }
 
     #[tokio::test]

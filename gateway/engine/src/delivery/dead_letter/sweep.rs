@@ -101,7 +101,7 @@ impl LetterSweep<'_> {
                     is_finished = true;
                     break;
                 }
-                match self.selection.select(&entry.record) {
+                match self.selection.select(entry.position, &entry.record) {
                     Some(letter) if letter.needs_confirmation() && !self.is_confirmed => {
                         self.unconfirmed += 1;
                         is_rewriting = true;

@@ -19,10 +19,13 @@ impl QueueAdmin {
         operation: &QueueOperation,
         target: Option<&wal::Queue>,
         done: &mut QueueContents,
+        records_max: u64,
     ) -> Result<(), QueueOperationError> {
         let shared_log = self.services.shared_log().get();
         let Some(fence) = shared_log.and_then(|shared_log| shared_log.fence(queue.name())) else {
-            return self.consume(queue, operation, target, done).await;
+            return self
+                .consume(queue, operation, target, done, records_max)
+                .await;
         };
 
         let mut progressed_at = Instant::now();
@@ -30,10 +33,11 @@ impl QueueAdmin {
             let is_last_round = fence.is_reached();
             let records_before = done.stats.records;
             done.end = queue.end();
-            self.consume(queue, operation, target, done).await?;
+            self.consume(queue, operation, target, done, records_max)
+                .await?;
 
             let records = done.stats.records;
-            if is_last_round || *operation == (QueueOperation::Skip { records }) {
+            if is_last_round || records >= records_max {
                 return Ok(());
             }
             if records > records_before {
@@ -53,6 +57,7 @@ impl QueueAdmin {
             && unread.records > 0
         {
             let records = unread.records.min(limit - head.stats.records);
+            head.planned.set_unread(&queue, records);
             head.stats.records += records;
             head.stats.items += unread.items.saturating_mul(records) / unread.records;
             head.stats.bytes += unread.bytes / unread.records * records;
