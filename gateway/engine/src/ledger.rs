@@ -36,7 +36,7 @@ use prometheus_client::{
 pub(crate) use self::release::ledger_counter_owner;
 pub use self::{
     account::{LedgerAccount, QueueBacklog},
-    forecast::FillForecast,
+    forecast::{QueueForecast, QueueLimit},
     history::{HistorySample, INTERVAL, SignalTotals},
     lag::QueueLag,
     parked::ParkedData,
@@ -46,6 +46,7 @@ pub use self::{
     retryable_failure::RetryableFailure,
 };
 use self::{
+    forecast::{BackendState, ConfiguredLimits},
     history::LedgerHistory,
     pause::PauseStore,
     rates::DeliveryRates,
@@ -115,8 +116,7 @@ struct LedgerState {
     label_changes: tokio::sync::watch::Sender<()>,
     offsets: Mutex<SeriesOffsets>,
     wal: OnceLock<wal::Wal>,
-    /// The growth of each queue, and of the whole WAL under the key `None`.
-    forecast: FillForecast<Option<QueueLabels>>,
+    limits: OnceLock<Box<dyn ConfiguredLimits>>,
     history: LedgerHistory,
     incidents: Mutex<recent::IncidentLog>,
     failures: RetryableFailures,
@@ -431,19 +431,24 @@ impl LedgerState {
         accounts.extend(overflow);
         accounts
     }
+}
 
+impl Ledger {
     /// The statistics of the queues, and the seconds until the first is full, by series.
     fn queue_series(
         &self,
         retiring: &HashMap<String, wal::QueueStats>,
     ) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
         // Unread data can move to another node, and the counter of accepted items must not fall.
-        let queues = self.queues(retiring, UnreadData::add_to_pending, |_, _| ());
-        let times_to_full = self.times_to_full(&queues);
+        let queues = self
+            .shared
+            .queues(retiring, UnreadData::add_to_pending, |_, _| ());
+        let forecasts = self.forecasts(&queues, BackendState::Unchanged);
+        let times_to_full = forecasts.iter().map(QueueForecast::seconds);
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
         for ((mut labels, stats), seconds) in queues.into_iter().zip(times_to_full) {
             let tenant = Tenant::new(&labels.tenant).unwrap_or_default();
-            labels.tenant = self.tenants.label_for(&tenant).to_string();
+            labels.tenant = self.shared.tenants.label_for(&tenant).to_string();
             let entry = series.entry(labels).and_modify(|(sum, shortest)| {
                 sum.add(&stats);
                 *shortest = shortest.min(seconds);
@@ -460,7 +465,7 @@ impl LedgerState {
 impl Collector for Ledger {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let retiring = self.shared.retiring();
-        let (queues, times_to_full) = self.shared.queue_series(&retiring);
+        let (queues, times_to_full) = self.queue_series(&retiring);
         let rows = self.shared.series_rows(&queues);
         drop(retiring);
 
@@ -535,45 +540,6 @@ impl Collector for Ledger {
 }
 
 impl LedgerState {
-    /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
-    /// growing.
-    fn times_to_full(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
-        let Some((pending, free)) = self.wal.get().map(wal::Wal::room) else {
-            return Vec::new();
-        };
-
-        let pending = pending as f64;
-        let [growth, ..] = self.forecast.observe(&None, [pending, 0.0, 0.0, 0.0]);
-        let free = free.map(|free| pending + free as f64);
-        let wal_time_to_full = free.map_or(f64::INFINITY, |free| {
-            forecast::seconds_until_full(pending, growth, free)
-        });
-
-        let exists = |queue: &Option<_>| queue.as_ref().is_none_or(|key| queues.contains_key(key));
-        self.forecast.retain(exists);
-        let seconds_to_full = |(labels, stats): (&QueueLabels, &wal::QueueStats)| {
-            let amounts = forecast::pending_amounts(stats);
-            let growth = self.forecast.observe(&Some(labels.clone()), amounts);
-            let own = forecast::limit_amounts(&stats.limits)
-                .into_iter()
-                .enumerate();
-            let own = own.filter_map(|(unit, bound)| {
-                Some(forecast::seconds_until_full(
-                    amounts[unit],
-                    growth[unit],
-                    bound?,
-                ))
-            });
-            let shared = if growth[0] > 0.0 {
-                wal_time_to_full
-            } else {
-                f64::INFINITY
-            };
-            own.fold(shared, f64::min)
-        };
-        queues.iter().map(seconds_to_full).collect()
-    }
-
     fn encode_times_to_full(
         queues: &BTreeMap<QueueLabels, wal::QueueStats>,
         times_to_full: Vec<f64>,
@@ -581,8 +547,8 @@ impl LedgerState {
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(
             "corten_queue_time_to_full_seconds",
-            "Estimated time until the queue or the WAL is full at the current net rate, or \
-             +Inf if the queue is not growing",
+            "Estimated time until the queue refuses or deletes data, 0 while it does, or +Inf \
+             if it is not approaching a limit",
             None,
             MetricType::Gauge,
         )?;
@@ -720,8 +686,8 @@ mod tests {
         line.rsplit(' ').next()?.parse().ok()
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn time_to_full_follows_the_queue_limit() {
+    #[tokio::test]
+    async fn queues_of_a_pair_are_exposed_as_one() {
         let directory = tempfile::tempdir().unwrap();
         let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let metrics = MetricsRegistry::default();
@@ -744,21 +710,8 @@ mod tests {
             record: record.clone(),
         };
         let row = "{component=\"a.b.c\",signal=\"logs\",tenant=\"t\"}";
-        let time_to_full = || {
-            let text = metrics.encode().unwrap();
-            series_value(&text, &format!("corten_queue_time_to_full_seconds{row}")).unwrap()
-        };
-
-        assert_eq!(time_to_full(), f64::INFINITY);
-        for (queue, seconds) in [(&queue, 90.0), (&second, 80.0)] {
-            tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+        for queue in [&queue, &second] {
             wal.commit(vec![append(queue)]).await.unwrap();
-            // One item per second.
-            assert!(
-                (time_to_full() - seconds).abs() < 0.01,
-                "{}",
-                time_to_full()
-            );
         }
 
         let text = metrics.encode().unwrap();

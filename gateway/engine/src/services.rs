@@ -170,10 +170,9 @@ impl Services {
             logs,
             trace_tracker: TraceTracker::default(),
         };
-        Self {
-            shared: Arc::new(shared),
-            metrics,
-        }
+        let shared = Arc::new(shared);
+        shared.ledger.set_configured_limits(Arc::downgrade(&shared));
+        Self { shared, metrics }
     }
 
     /// The same services with a component's own metrics registry, which is removed with the

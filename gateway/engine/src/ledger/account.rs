@@ -9,8 +9,11 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    DeliveryRate, Ledger, LedgerLabels, ManualPause, ParkedData, QueueLabels, QueueLag,
-    RetryableFailure, forecast, lag::tracked_age, rates::DeliveredTotals,
+    DeliveryRate, Ledger, LedgerLabels, ManualPause, ParkedData, QueueForecast, QueueLabels,
+    QueueLag, RetryableFailure,
+    forecast::{self, BackendState},
+    lag::tracked_age,
+    rates::DeliveredTotals,
 };
 use crate::batch::{QueueKey, QueueLocation, Signal, Tenant, shared_log::UnreadData};
 
@@ -54,8 +57,10 @@ pub struct QueueBacklog {
     pub speed: DeliveryRate,
     /// The used fraction of the queue's own limits, if it has any.
     pub used: Option<f64>,
-    /// Seconds until the queue is full at the current rate; infinite if it is not growing.
+    /// Seconds until the queue refuses or deletes data: the first limit of `forecast`.
     pub seconds_to_full: f64,
+    /// The time until each limit at the current rate.
+    pub forecast: QueueForecast,
     /// Set if an operator has paused delivery.
     pub pause: Option<ManualPause>,
     /// The failure that is currently delaying the data that is not parked.
@@ -70,6 +75,13 @@ pub struct QueueBacklog {
     pub waiting_for: Vec<String>,
     /// Whether it has pending data that no component reads.
     pub has_no_consumer: bool,
+}
+
+impl QueueBacklog {
+    /// Whether the queue is failing, paused or behind.
+    pub fn is_filling(&self) -> bool {
+        self.last_failure.is_some() || self.pause.is_some() || self.lag.is_some()
+    }
 }
 
 impl LedgerAccount {
@@ -121,6 +133,7 @@ impl Ledger {
                 accepted: account.accepted,
                 items: account.delivered,
                 bytes: account.backlog.as_ref()?.delivered_bytes,
+                queued: account.backlog.as_ref()?.items,
             };
             Some((account.queue_labels(), delivered))
         });
@@ -216,15 +229,16 @@ impl Ledger {
             }
         }
 
-        let times_to_full = self.shared.times_to_full(&queues);
+        let forecasts = self.forecasts(&queues, BackendState::Unchanged);
         let now = Instant::now();
-        for ((labels, stats), time_to_full) in queues.iter().zip(times_to_full) {
+        for ((labels, stats), forecast) in queues.iter().zip(forecasts) {
             if let Ok(index) = accounts.binary_search_by(|account| account.compare_labels(labels)) {
                 let account = &mut accounts[index];
                 let delivered = DeliveredTotals {
                     accepted: account.accepted,
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
+                    queued: stats.items,
                 };
                 let oldest = if parked.contains_key(labels) {
                     oldest_unparked.remove(labels).flatten()
@@ -236,7 +250,7 @@ impl Ledger {
                     speed: self.shared.rates.rate_at(now, labels, delivered),
                     parked: parked.remove(labels),
                     waiting_for: awaited.remove(labels).into_iter().flatten().collect(),
-                    ..self.backlog(labels, stats, time_to_full)
+                    ..self.backlog(labels, stats, forecast)
                 });
             }
         }
@@ -247,7 +261,7 @@ impl Ledger {
         &self,
         labels: &QueueLabels,
         stats: &wal::QueueStats,
-        seconds_to_full: f64,
+        forecast: QueueForecast,
     ) -> QueueBacklog {
         QueueBacklog {
             records: stats.records,
@@ -257,7 +271,8 @@ impl Ledger {
             delivered_bytes: stats.delivered_bytes,
             speed: DeliveryRate::default(),
             used: forecast::used_fraction(stats),
-            seconds_to_full,
+            seconds_to_full: forecast.seconds(),
+            forecast,
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
             limited_by: stats
@@ -276,7 +291,7 @@ impl Ledger {
     }
 
     /// The current failure of any queue of a signal and tenant, except the parked ones.
-    fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
+    pub(super) fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         if self.shared.failures.is_empty() {
             return None;
         }

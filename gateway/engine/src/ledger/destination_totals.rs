@@ -117,7 +117,7 @@ impl Ledger {
     /// has an entry.
     pub fn overflowed_items(&self) -> BTreeMap<(String, String), u64> {
         let retiring = self.shared.retiring();
-        let (queues, _) = self.shared.queue_series(&retiring);
+        let (queues, _) = self.queue_series(&retiring);
         let mut rows = self.shared.series_rows(&queues);
         drop(retiring);
         rows.retain(|labels, _| labels.tenant != RELEASED);

@@ -39,8 +39,6 @@ pub struct SignalTotals {
 pub struct HistorySample {
     /// In the order of [`Signal::ALL`].
     pub signals: [SignalTotals; Signal::ALL.len()],
-    /// Bytes written to the WAL.
-    pub written: u64,
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +66,6 @@ impl Ledger {
         self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
             signals: sum_by_signal(&accounts, is_forwarder),
-            written: self.shared.wal.get().map_or(0, wal::Wal::written_bytes),
         };
         if rows.len() == ROWS_MAX {
             rows.pop_front();

@@ -33,6 +33,8 @@ pub(super) struct DeliveredTotals {
     pub(super) accepted: u64,
     pub(super) items: u64,
     pub(super) bytes: u64,
+    /// The items in its queue.
+    pub(super) queued: u64,
 }
 
 /// The samples of the last two minutes for each destination, oldest first.
@@ -61,6 +63,24 @@ impl DeliveryRates {
                 push_sample(samples, now, delivered);
             }
         }
+    }
+
+    /// The items per second that a destination accepted, and by which its queue grew, up to the
+    /// last sample.
+    pub(super) fn sampled_growth(&self, labels: &QueueLabels) -> (f64, f64) {
+        let history = self.0.lock();
+        let ends = history
+            .get(labels)
+            .and_then(|samples| samples.front().zip(samples.back()));
+        let Some(((start, first), (end, last))) = ends else {
+            return (0.0, 0.0);
+        };
+        let seconds = end.duration_since(*start).max(INTERVAL).as_secs_f64();
+        let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
+        (
+            rate(last.accepted, first.accepted),
+            rate(last.queued, first.queued),
+        )
     }
 
     /// The rate of a destination whose current totals are `delivered`.
@@ -131,6 +151,7 @@ mod tests {
             accepted: 10 * second.min(120),
             items: 10 * second.min(120),
             bytes: 1000 * second.min(120),
+            queued: 0,
         };
         let mut seen = Vec::new();
         for second in (0..=245).step_by(5) {

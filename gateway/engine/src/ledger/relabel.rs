@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     fn list_counts(ledger: &Ledger) -> Vec<String> {
-        let (series, _) = ledger.shared.queue_series(&ledger.shared.retiring());
+        let (series, _) = ledger.queue_series(&ledger.shared.retiring());
         let rows = ledger.shared.series_rows(&series).into_iter();
         rows.filter(|(_, items)| *items > 0)
             .map(|(labels, items)| format!("{} {} {items}", labels.tenant, labels.outcome))

@@ -1,6 +1,6 @@
 //! The overview page, built from the ledger, the graph, the WAL and the cluster.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use axum::{extract::Query, response::Response};
 
@@ -16,9 +16,6 @@ use crate::{
     ledger::{self, HistorySample, INTERVAL, SignalTotals},
     services::{NodeProblem, ProblemKind, ProblemSeverity},
 };
-
-/// The number of history rows used to estimate when the disk is full: ten minutes.
-const RECENT_ROWS: usize = 120;
 
 /// Minimum number of rows over which a rate is averaged: two minutes, or two scrapes at the default
 /// interval.
@@ -75,7 +72,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         flows: signal_flows(&history),
         interval: INTERVAL,
         accounts: destination_accounts(&views, &accounts),
-        room: disk_capacity(app, &history, &accounts),
+        room: disk_capacity(app, &accounts),
         dead_letters: DeadLetters::new(app.services().wal().clone())
             .items()
             .iter()
@@ -205,36 +202,15 @@ fn signal_flows(history: &[HistorySample]) -> Vec<SignalFlow> {
     Signal::ALL.into_iter().filter_map(flow).collect()
 }
 
-/// Returns the free WAL space, and the time until the first limit if nothing were delivered.
-fn disk_capacity(
-    app: &App,
-    history: &[HistorySample],
-    accounts: &[ledger::LedgerAccount],
-) -> DiskCapacity {
+/// Returns the free WAL space, and the time until an outage reaches the first limit.
+fn disk_capacity(app: &App, accounts: &[ledger::LedgerAccount]) -> DiskCapacity {
     let (pending_bytes, free) = app.services().wal().room();
-    let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
-    let rate = match lately {
-        [first, .., last] => {
-            let seconds = INTERVAL.as_secs_f64() * (lately.len() - 1) as f64;
-            last.written.saturating_sub(first.written) as f64 / seconds
-        }
-        _ => 0.0,
-    };
-    let fills_disk = rate > 0.0 && app.services().shared_log().get().is_none();
-    let time_to_full = free.filter(|_| fills_disk).map(|free| free as f64 / rate);
-    let time_to_full =
-        time_to_full.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
-
-    let earlier = crate::services::outage_tolerance(app.services(), accounts)
-        .filter(|tolerance| time_to_full.is_none_or(|time_to_full| tolerance.time < time_to_full));
+    let tolerance = crate::services::outage_tolerance(app.services(), accounts);
     DiskCapacity {
         owed: pending_bytes,
         free,
-        lasts: earlier
-            .as_ref()
-            .map(|tolerance| tolerance.time)
-            .or(time_to_full),
-        limit: earlier.map(|tolerance| tolerance.limit),
+        lasts: tolerance.as_ref().map(|tolerance| tolerance.time),
+        limit: tolerance.map(|tolerance| tolerance.limit),
     }
 }
 
@@ -253,7 +229,6 @@ mod tests {
             };
             HistorySample {
                 signals: [totals; Signal::ALL.len()],
-                written: 0,
             }
         };
         let history: Vec<_> = (0..35).map(sample).collect();

@@ -20,12 +20,13 @@ const NAMED_MAX: usize = 3;
 type FailingQueues<'a> = BTreeMap<(&'a str, Signal), Vec<&'a LedgerAccount>>;
 
 pub(super) fn list(services: &Services, accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
-    let is_filling = |backlog: &QueueBacklog| {
-        backlog.last_failure.is_some() || backlog.pause.is_some() || backlog.lag.is_some()
-    };
     let mut failing = FailingQueues::new();
     for account in accounts {
-        if account.backlog.as_ref().is_some_and(is_filling) {
+        if account
+            .backlog
+            .as_ref()
+            .is_some_and(QueueBacklog::is_filling)
+        {
             failing
                 .entry((&account.component, account.signal))
                 .or_default()
@@ -38,10 +39,10 @@ pub(super) fn list(services: &Services, accounts: &[LedgerAccount]) -> Vec<NodeP
         .collect()
 }
 
-fn warning(
+fn warning<'a>(
     services: &Services,
-    failing: &FailingQueues<'_>,
-    destination: &str,
+    failing: &FailingQueues<'a>,
+    destination: &'a str,
     signal: Signal,
 ) -> Option<NodeProblem> {
     let shared = services.fan_out().last_shared(destination, signal)?;
@@ -59,8 +60,8 @@ fn warning(
         count => names = format!("{names} and {} more", count - NAMED_MAX),
     }
 
-    let accounts: Vec<&LedgerAccount> = failing.values().flatten().copied().collect();
-    let seconds = seconds_until_backpressure(services, destination, &shared, &accounts)?;
+    let accounts = failing.get(&(destination, signal))?;
+    let seconds = seconds_until_backpressure(services, destination, &shared, accounts)?;
     let effect = match Duration::try_from_secs_f64(seconds) {
         Ok(time) if time.as_secs() == 0 => {
             format!("its queue is full, which stops new {signal} for {names} too")
