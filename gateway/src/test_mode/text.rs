@@ -8,6 +8,8 @@
 //! {service_name="a"}                                a profile, described only by its labels
 //! ```
 
+mod every_field;
+
 use std::{num::NonZeroU64, sync::Arc};
 
 use bytes::Bytes;
@@ -19,6 +21,7 @@ use protos::{
 use serde_json::{Value, json};
 use support::{clock, labels::read as read_labels};
 
+pub(crate) use self::every_field::format_every_field;
 use super::TelemetryFamily;
 use crate::batch::{
     LabeledProfile, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload, Payload,
@@ -494,15 +497,20 @@ pub(crate) fn format_items(payload: &Payload, shown: DisplayedFields) -> Vec<Str
     }
 }
 
+/// The names of the lists of resources, scopes and items in an OTLP JSON request.
+fn list_names(signal: protos::Signal) -> [&'static str; 3] {
+    match signal {
+        protos::Signal::Logs => ["resourceLogs", "scopeLogs", "logRecords"],
+        protos::Signal::Metrics => ["resourceMetrics", "scopeMetrics", "metrics"],
+        protos::Signal::Traces => ["resourceSpans", "scopeSpans", "spans"],
+    }
+}
+
 /// Log records as lines, and metrics and spans as JSON.
 fn otlp_items(otlp: &OtlpPayload, shown: DisplayedFields) -> Option<Vec<String>> {
     let request = json::from_protobuf(otlp.signal(), &otlp.bytes().ok()?).ok()?;
     let request: Value = serde_json::from_str(&request).ok()?;
-    let [resources, scopes, items] = match otlp.signal() {
-        protos::Signal::Logs => ["resourceLogs", "scopeLogs", "logRecords"],
-        protos::Signal::Metrics => ["resourceMetrics", "scopeMetrics", "metrics"],
-        protos::Signal::Traces => ["resourceSpans", "scopeSpans", "spans"],
-    };
+    let [resources, scopes, items] = list_names(otlp.signal());
 
     let list = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
     let mut all = Vec::new();

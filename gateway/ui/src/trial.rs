@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::{
     PageContext,
-    frame::{NavigationTab, nothing},
+    frame::{NavigationTab, inline_code, nothing},
     pipeline::trail,
 };
 
@@ -74,19 +74,23 @@ impl TrialPage {
                         "\n" (self.block)
                     }
                 }
+                @if self.block.contains("(secret)") {
+                    p.note { code { "(secret)" } " outside quotes marks a hidden value. A copy fails to load until you replace it." }
+                }
                 div #faults role="status" { (self.faults()) }
                 label for="input" { "Input" }
                 textarea.code #input name="input" rows="6" spellcheck="false" autocomplete="off" autocapitalize="off" {
                     "\n" (self.input)
                 }
-                (self.source(frame))
+                (self.source())
                 input type="hidden" name="tenant" value=(self.tenant);
                 div.actions {
                     button type="submit" { "Run" }
+                    @if self.is_allowed { button type="submit" name="capture" value="1" { "Wait for the next data" } }
                     button type="button" name="copy" hidden { "Copy the configuration" }
                 }
             }
-            @if !self.failure.is_empty() { p.error role="alert" { (self.failure) } }
+            @if !self.failure.is_empty() { p.error role="alert" { (inline_code(&self.failure)) } }
             @if let Some(outcome) = &self.outcome { (outcome.draw()) }
         };
         frame.form_page(
@@ -100,24 +104,22 @@ impl TrialPage {
         html! {
             ul {
                 @for fault in &self.faults {
-                    li.fault.error[fault.is_error] { "Line " (fault.line) ": " (fault.message) }
+                    li.fault.error[fault.is_error] { "Line " (fault.line) ": " (inline_code(&fault.message)) }
                 }
             }
         }
     }
 
     /// Renders the note on where the input comes from.
-    fn source(&self, frame: &PageContext) -> Markup {
-        let wait = format!("{}?wait=60", frame.trial(&self.component));
+    fn source(&self) -> Markup {
         html! {
             p.note {
                 @if !self.is_allowed {
                     (WRITTEN) " With livedebugging enabled, the input is captured from real traffic."
                 } @else if self.input.is_empty() {
-                    "This component received no data just now. " a href=(wait) { "Wait for the next data" }
-                    ". " (WRITTEN)
+                    "This component received no data just now. Wait up to a minute for the next data, or type some. " (WRITTEN)
                 } @else {
-                    "The latest data that this component received, one item per line. " a href=(wait) { "Capture again" }
+                    "One item per line. Waiting for the next data replaces them, and keeps your edit."
                 }
             }
         }
@@ -165,7 +167,7 @@ fn render_side(
         section {
             h2 { (title) @if let Ok(items) = outcome { " " small { (items.len()) } } }
             @match outcome {
-                Err(why) => p.error { (why) },
+                Err(why) => p.error { (inline_code(why)) },
                 Ok(items) if items.is_empty() => (nothing("No output.")),
                 Ok(items) => ul.items {
                     @for (item, is_alone) in items.iter().zip(alone) {

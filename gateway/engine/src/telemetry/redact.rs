@@ -4,6 +4,7 @@
 //! valid configuration declares: passwords in URLs, header values, and values with credential-like
 //! names.
 
+mod copyable;
 pub(crate) mod extract;
 mod irregular_urls;
 mod urls;
@@ -16,6 +17,7 @@ pub use transport::secrets::{
     HIDDEN, hide as values, hide_and_truncate, is_harmless_header, remember,
 };
 
+pub use self::copyable::copyable_source;
 pub use self::urls::{is_secret_parameter, url, without_credentials};
 pub(crate) use self::urls::{regular_urls, stable_url};
 
@@ -77,22 +79,36 @@ enum LiteralRole {
 }
 
 /// Hides credentials in configuration source, and the values of the arguments named in `secrets`.
-/// Line numbers are preserved.
+/// Line numbers are preserved. The result is only for reading; see [`copyable_source`].
 pub fn source(text: &str, secrets: &[&str]) -> String {
+    let hide = |span, role| hide_literal(&text[span_range(span)], role);
+    url(&replace_literals(text, secrets, hide)).into_owned()
+}
+
+/// Hides the credentials in the source text of a string literal.
+fn hide_literal(literal: &str, role: LiteralRole) -> String {
+    // The string may itself be a configuration document.
+    let shown = || without_named_values(literal, false, authenticates);
+    match role {
+        LiteralRole::Name => shown(),
+        LiteralRole::Value => text(&shown()).into_owned(),
+        LiteralRole::Secret => format!("\"{HIDDEN}\""),
+    }
+}
+
+/// Replaces the string literals of a configuration, and hides the credentials in its comments.
+fn replace_literals(
+    text: &str,
+    secrets: &[&str],
+    replace: impl Fn(Span, LiteralRole) -> String,
+) -> String {
     let is_secret = |name: &str| authenticates(name) || secrets.contains(&name);
     let file = SourceFile::new("", text);
     let (lexed, _) = lex(&file);
 
     let mut replacements: Vec<(Span, String)> = Vec::new();
     for (span, role) in classify_strings(&file, &lexed.tokens, is_secret) {
-        // The string may itself be a configuration document.
-        let shown = || without_named_values(file.slice(span), false, authenticates);
-        let replacement = match role {
-            LiteralRole::Name => shown(),
-            LiteralRole::Value => self::text(&shown()).into_owned(),
-            LiteralRole::Secret => format!("\"{HIDDEN}\""),
-        };
-        replacements.push((span, replacement));
+        replacements.push((span, replace(span, role)));
     }
     for comment in lexed.comments.iter().flat_map(|group| &group.comments) {
         let shown = without_named_values(file.slice(comment.span), true, is_secret);
@@ -113,7 +129,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
         redacted.extend([&text[copied..span.start], &*replacement, &*padding]);
         copied = span.end;
     }
-    url(&(redacted + &text[copied..])).into_owned()
+    redacted + &text[copied..]
 }
 
 /// Hides the ranges that [`secret_ranges`] finds.

@@ -121,7 +121,7 @@ fn source_excerpt(block: Option<BlockSource>, name: &str) -> SourceExcerpt {
     SourceExcerpt {
         file,
         line,
-        text: redact::source(&text, &App::secrets(name)),
+        text: App::copyable_source(name, &text),
     }
 }
 

@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use syntax::{SourceFile, Value, ast::Statement, status::statements_to_json};
+use syntax::{Secret, SourceFile, Value, ast::Statement, status::statements_to_json};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
@@ -37,6 +37,9 @@ const ITEMS: u64 = 20;
 
 /// The placeholder for secrets.
 const HIDDEN: &str = "(secret)";
+
+/// The reference that the placeholder is in a block, where it is not quoted.
+const HIDDEN_REFERENCE: [&str; 1] = ["secret"];
 
 /// Maximum nesting depth of values that are inlined into a block.
 const DEPTH_MAX: usize = 16;
@@ -90,14 +93,25 @@ pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Byte
             .replace("\r\n", "\n")
     };
     let after = field("block");
-    let input = field("input");
-    let tenant = field("tenant");
+    let mut input = field("input");
+    let mut tenant = field("tenant");
     let is_checked_only = !field("check").is_empty();
+    let mut failure = "";
+    if !field("capture").is_empty() {
+        let captured = capture_input(&request.app, &id, Duration::from_secs(WAIT_MAX)).await;
+        match captured.filter(|(lines, _)| !lines.is_empty()) {
+            Some(captured) => (input, tenant) = captured,
+            None => failure = "The component received no data within a minute.",
+        }
+    } else if !is_checked_only && input.trim().is_empty() {
+        failure = "The block was only validated, because the input is empty.";
+    }
 
     let mut trial = TrialPage {
         component: view.id.to_string(),
         module: view.module_id().to_owned(),
         is_allowed: request.app.services().live_debugging().is_allowed(),
+        failure: failure.to_owned(),
         ..TrialPage::default()
     };
     let engine = request.app.graph_of(&id);
@@ -189,12 +203,8 @@ fn to_completion(candidate: CompletionCandidate) -> Completion {
 }
 
 fn redact_outcome(outcome: Result<Vec<String>, String>) -> Result<Vec<String>, String> {
-    // The items are telemetry, in which a word that equals a secret must stay.
-    let hide = |item: String| redact::url(&item).into_owned();
-    match outcome {
-        Ok(items) => Ok(items.into_iter().map(hide).collect()),
-        Err(error) => Err(redact::text(&error).into_owned()),
-    }
+    // No secret enters a trial, and hiding a part of an item would also hide what a rule did to it.
+    outcome.map_err(|error| redact::text(&error).into_owned())
 }
 
 /// Returns a component that supports trials, with its block formatted and redacted.
@@ -207,7 +217,7 @@ async fn trial_block(app: &App, id: &str) -> Option<(NodeView, String)> {
         .await
         .filter(|_| App::can_be_tried(&view.name))?;
     let text = syntax::print(&syntax::parse(&SourceFile::new("block", block.text)).0);
-    let text = redact::source(&text, &App::secrets(&view.name));
+    let text = App::copyable_source(&view.name, &text);
     Some((view, text))
 }
 
@@ -280,7 +290,12 @@ async fn inline_references(
             .iter()
             .map(|part| part.text.as_str())
             .collect();
-        let Some((mut value, count)) = engine.resolve(id, &names).await else {
+        let resolved = if names == HIDDEN_REFERENCE {
+            Some((Value::Secret(Secret::default()), names.len()))
+        } else {
+            engine.resolve(id, &names).await
+        };
+        let Some((mut value, count)) = resolved else {
             continue;
         };
         for name in &names[count..] {

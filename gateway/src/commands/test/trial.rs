@@ -11,6 +11,8 @@ use std::{
 };
 
 use rustix::process::{Resource, Rlimit, setrlimit};
+use support::clock;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{super::fail, runner::with_harness};
 use crate::{
@@ -18,10 +20,7 @@ use crate::{
     app::trial::{block_diagnostics, standalone_config},
     commands::{CommandError, write_out},
     graph::{Stability, TestMode, standard_library},
-    test_mode::{
-        self,
-        text::{DisplayedFields, format_items},
-    },
+    test_mode::{self, text::format_every_field},
 };
 
 /// The process's data segment limit.
@@ -60,8 +59,11 @@ fn run_task(task: &TrialRequest) -> TrialResult {
         })
         .collect();
     let runs = !task.input.is_empty() && !found.iter().any(|found| found.is_error);
-    let outcome =
-        |block: &str| runs.then(|| run_block(task, block).map_err(|error| error.to_string()));
+    // Both blocks start at the same simulated time, so that it makes no difference to their output.
+    let start = SystemTime::now();
+    let outcome = |block: &str| {
+        runs.then(|| run_block(task, block, start).map_err(|error| error.to_string()))
+    };
     TrialResult {
         before: outcome(&task.before),
         after: outcome(&task.after),
@@ -70,7 +72,11 @@ fn run_task(task: &TrialRequest) -> TrialResult {
 }
 
 /// Runs a block on the input and returns its output.
-fn run_block(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandError> {
+fn run_block(
+    task: &TrialRequest,
+    block: &str,
+    start: SystemTime,
+) -> Result<Vec<String>, CommandError> {
     let test_mode = TestMode {
         part: test_mode::component_role,
         handle: test_mode::handle,
@@ -81,30 +87,32 @@ fn run_block(task: &TrialRequest, block: &str) -> Result<Vec<String>, CommandErr
     let files = standalone_config(block);
     let stability = Stability::Experimental;
 
-    with_harness(
-        &files,
-        stability,
-        test_mode,
-        SystemTime::now(),
-        async |mut harness| {
-            harness.watch(&task.component).await?;
-            harness
-                .send_input(&task.component, &task.input, &task.tenant)
-                .await?;
-            harness.pass(FLUSH_WAIT).await;
-            if let Some(refusal) = harness.refusals().into_iter().next() {
-                return Err(refusal.into());
-            }
+    with_harness(&files, stability, test_mode, start, async |mut harness| {
+        harness.watch(&task.component).await?;
+        let input_time = clock::timestamp();
+        harness
+            .send_input(&task.component, &task.input, &task.tenant)
+            .await?;
+        harness.pass(FLUSH_WAIT).await;
+        if let Some(refusal) = harness.refusals().into_iter().next() {
+            return Err(refusal.into());
+        }
 
-            let actual = harness.output(&task.component).await?;
-            let items = actual
-                .iter()
-                .flat_map(|batch| format_items(&batch.payload, DisplayedFields::ALL));
-            let truncate = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
-                Some((end, _)) => format!("{}…", &item[..end]),
-                None => item,
-            };
-            Ok(items.take(ITEMS_MAX).map(truncate).collect())
-        },
-    )
+        let actual = harness.output(&task.component).await?;
+        let items = actual
+            .iter()
+            .flat_map(|batch| format_every_field(batch, input_time));
+        let truncate = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
+            // The checksum reveals a difference in the part that is not shown.
+            Some((end, _)) => {
+                let (shown, rest) = item.split_at(end);
+                format!(
+                    "{shown}… (checksum of the rest: {:x})",
+                    xxh3_64(rest.as_bytes())
+                )
+            }
+            None => item,
+        };
+        Ok(items.take(ITEMS_MAX).map(truncate).collect())
+    })
 }

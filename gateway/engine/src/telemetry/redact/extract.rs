@@ -54,7 +54,7 @@ pub(crate) fn in_document(text: &str) -> Vec<String> {
 }
 
 /// Returns the parts of `text` that have a placeholder in `redacted`.
-fn hidden_parts<'a>(text: &'a str, redacted: &str) -> Vec<&'a str> {
+pub(super) fn hidden_parts<'a>(text: &'a str, redacted: &str) -> Vec<&'a str> {
     let mut kept = redacted.split(HIDDEN).peekable();
     let mut rest = kept.next().and_then(|start| text.strip_prefix(start));
     let mut parts = Vec::new();
