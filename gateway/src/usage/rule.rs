@@ -47,17 +47,20 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
         ),
     };
 
+    // These blocks can be repeated, so they load whatever else the component has.
+    let signal = match key.signal {
+        Signal::Logs => Some("log"),
+        Signal::Metrics => Some("metric"),
+        Signal::Traces => Some("trace"),
+        Signal::Profiles => None,
+    };
+
     let filter = |condition: String| {
-        let (block, argument) = match key.signal {
-            Signal::Logs => ("logs", "log_record"),
-            Signal::Metrics => ("metrics", "metric"),
-            Signal::Traces => ("traces", "span"),
-            Signal::Profiles => return None,
-        };
         Some(SuggestedRule {
             component: "otelcol.processor.filter",
             text: format!(
-                "{block} {{\n\t{argument} = [{}]\n}}",
+                "{}_conditions {{\n\tconditions = [{}]\n}}",
+                signal?,
                 string_literal(&condition)
             ),
         })
@@ -65,17 +68,13 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
 
     let without = |item: &str| {
         let statement = format!("delete_key({item}.attributes, {})", string_literal(name));
-        let (signal, merges) = match key.signal {
-            Signal::Logs => ("log", None),
-            Signal::Metrics => ("metric", Some(UNIQUENESS_WARNING)),
-            Signal::Traces => ("trace", None),
-            Signal::Profiles => return None,
-        };
+        let signal = signal?;
+        let merges = (key.signal == Signal::Metrics).then_some(UNIQUENESS_WARNING);
         let merges = merges.map_or(String::new(), |merges| format!("\t{merges}\n"));
         let text = string_literal(&statement);
         Some(SuggestedRule {
             component: "otelcol.processor.transform",
-            text: format!("statements {{\n{merges}\t{signal} = [{text}]\n}}"),
+            text: format!("{signal}_statements {{\n{merges}\tstatements = [{text}]\n}}"),
         })
     };
 
@@ -119,7 +118,7 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
             string_literal(name)
         )),
         (DataModel::Otlp, UsageDimension::Metric) => {
-            filter(format!("name == {}", string_literal(name)))
+            filter(format!("metric.name == {}", string_literal(name)))
         }
         (DataModel::Loki | DataModel::Pyroscope, UsageDimension::Metric) => None,
     }

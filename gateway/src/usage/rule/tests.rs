@@ -3,7 +3,7 @@ use syntax::SourceFile;
 use super::*;
 use crate::{app::check, graph::Stability};
 
-/// Inserts each rule into its component and validates the result.
+/// Inserts each rule twice into a component that has other rules, and validates the result.
 #[test]
 fn suggested_rules_are_valid_configuration() {
     let forms = [
@@ -15,6 +15,11 @@ fn suggested_rules_are_valid_configuration() {
         (
             DataModel::Otlp,
             Signal::Traces,
+            UsageDimension::Service("service.name"),
+        ),
+        (
+            DataModel::Otlp,
+            Signal::Metrics,
             UsageDimension::Service("service.name"),
         ),
         (DataModel::Otlp, Signal::Metrics, UsageDimension::Metric),
@@ -62,7 +67,15 @@ fn suggested_rules_are_valid_configuration() {
                 DataModel::Otlp => "output { }",
                 _ => "forward_to = []",
             };
-            let whole = format!("{component} \"a\" {{\n{output}\n{text}\n}}\n");
+            let others = match component {
+                "otelcol.processor.filter" => {
+                    "trace_conditions { conditions = [`span.name == \"a\"`] }\n\
+                     logs { log_record = [`body == \"a\"`] }"
+                }
+                "otelcol.processor.transform" => "statements { log = [`set(log.body, \"a\")`] }",
+                _ => "",
+            };
+            let whole = format!("{component} \"a\" {{\n{output}\n{others}\n{text}\n{text}\n}}\n");
             let files = [SourceFile::new("test.alloy", whole.as_str())];
             let found = check(Stability::Experimental, &files);
             assert!(!found.has_errors(), "{whole}\n{}", found.render());

@@ -43,7 +43,7 @@ use ottl::{
     ClientInfo, ConditionFilter, ConditionSequence, ContextLevel, EvalError, StatementError,
 };
 use protos::{Signal, count_items};
-use support::{ArgumentError, rate_limited_log::RateLimitedLog};
+use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 use tokio::time::Instant;
 
@@ -54,7 +54,6 @@ use crate::decoded_metric::decoded_metric_bytes;
 /// Containers that become empty, such as a metric without data points, are dropped too, but a span
 /// without events is kept.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
 pub struct Arguments {
     /// What to do if a condition fails for an item: `ignore` logs the error and continues, `silent`
     /// continues without logging, and `propagate` refuses the whole request.
@@ -253,25 +252,6 @@ enum UnparsedAction {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), ArgumentError> {
-        let is_new = !self.trace_conditions.is_empty()
-            || !self.metric_conditions.is_empty()
-            || !self.log_conditions.is_empty();
-        let old = [
-            ("traces", self.traces.is_some()),
-            ("metrics", self.metrics.is_some()),
-            ("logs", self.logs.is_some()),
-        ];
-        match old.into_iter().find(|(_, is_given)| is_new && *is_given) {
-            Some((name, _)) => {
-                let reason = "cannot be combined with trace_conditions, metric_conditions or \
-                     log_conditions; move its conditions there";
-                Err(ArgumentError::new(name, reason))
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Compiles the conditions for a signal.
     fn conditions(&self, signal: Signal) -> Result<Vec<ConditionSequence>, Vec<StatementError>> {
         fn all<const SIGNAL: usize>(

@@ -112,12 +112,19 @@ fn metric_is_dropped_with_its_last_data_point() {
 }
 
 #[test]
+fn deprecated_and_current_conditions_both_apply() {
+    let metric = |name: &str| json!({"name": name, "gauge": {"dataPoints": [{"asInt": "1"}]}});
+    let metrics = ["one", "two", "three"].map(metric);
+    let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
+    let text = "metrics { metric = [`name == \"one\"`] }\n\
+                metric_conditions { conditions = [`metric.name == \"two\"`] }";
+    let left = filter_request(text, Signal::Metrics, &request);
+    assert_eq!(field_texts(left.as_ref(), "name"), ["three"]);
+}
+
+#[test]
 fn invalid_conditions_are_rejected() {
     for (text, words) in [
-        (
-            "traces { span = [`true`] }\n log_conditions { conditions = [`log.body == nil`] }",
-            "traces cannot be combined with",
-        ),
         ("logs { log_record = [`nme == 1`] }", "nme"),
         (
             "trace_conditions {\n context = \"log\"\n conditions = [`true`]\n}",
