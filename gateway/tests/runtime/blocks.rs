@@ -1,5 +1,6 @@
 //! Tests of the configuration blocks, through the admin server and pipelines.
 
+mod actions;
 mod admin_access;
 mod backoff;
 mod build_info;
@@ -21,3 +22,4 @@ mod server_certificates;
 mod source_maps;
 mod status;
 mod tenancy;
+mod trial;
