@@ -91,12 +91,7 @@ impl Batch {
 
     /// The signal of the payload.
     pub fn signal(&self) -> Signal {
-        match &self.payload {
-            Payload::Otlp(otlp) => otlp.signal().into(),
-            Payload::Prometheus(_) => Signal::Metrics,
-            Payload::Loki(_) => Signal::Logs,
-            Payload::OtlpProfiles(_) | Payload::Pyroscope(_) => Signal::Profiles,
-        }
+        self.payload.signal()
     }
 }
 
@@ -250,6 +245,16 @@ impl Payload {
         match self {
             Self::Otlp(otlp) => otlp.verbatim_body(),
             _ => None,
+        }
+    }
+
+    /// The signal of the items.
+    pub fn signal(&self) -> Signal {
+        match self {
+            Self::Otlp(otlp) => otlp.signal().into(),
+            Self::Prometheus(_) => Signal::Metrics,
+            Self::Loki(_) => Signal::Logs,
+            Self::OtlpProfiles(_) | Self::Pyroscope(_) => Signal::Profiles,
         }
     }
 

@@ -170,9 +170,16 @@ pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> 
 /// Returns this node's response as JSON.
 async fn respond_locally(app: &App, query: &PeerQuery) -> String {
     let response = match query {
-        PeerQuery::Cost { seconds, order, destinations } => {
-            serde_json::to_string(&super::pages::node_cost(app, *seconds, *order, destinations))
-        }
+        PeerQuery::Cost {
+            seconds,
+            order,
+            destinations,
+        } => serde_json::to_string(&super::pages::node_cost(
+            app,
+            *seconds,
+            *order,
+            destinations,
+        )),
         PeerQuery::DeadLetter {
             letter,
             is_logged_in,

@@ -1,24 +1,24 @@
-//! Breaks a batch down by service, metric, label and tenant.
+//! Breaks a batch down by service, metric and label.
 
 use std::collections::HashMap;
 
 use protos::{Attribute, LogRecord, Metric, Span, resources};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{GroupTotals, aggregation::decode_labels};
-use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
+use super::{GroupSums, GroupTotals, aggregation::decode_labels};
+use crate::batch::{Payload, SERVICE_NAME, Signal};
 
 /// The resource attribute that identifies the service.
 const SERVICE_ATTRIBUTE: &str = "service.name";
 
 /// The most groups of one batch. Clients choose the names, and each group takes hundreds of bytes.
-const GROUPS_MAX: usize = 10_000;
+pub(super) const GROUPS_MAX: usize = 10_000;
 
 /// Beyond this many groups in one batch, savings are not estimated. They take kilobytes per group.
 const SAVINGS_GROUPS_MAX: usize = 1000;
 
 /// The name of the group for all further names.
-const OTHER: &str = "(other)";
+pub(super) const OTHER: &str = "(other)";
 
 /// The data model of a payload, which determines the component that can filter it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -65,6 +65,8 @@ pub struct UsageKey {
 struct BatchTotals {
     signal: Signal,
     form: DataModel,
+    /// Whether metrics and labels are measured, and not only services.
+    is_detailed: bool,
     groups: Vec<BatchGroup>,
     indexes: HashMap<UsageKey, usize>,
     /// The index of the group that was used last.
@@ -78,23 +80,33 @@ struct BatchGroup {
     successor: usize,
 }
 
-/// Returns a batch's totals per group.
-pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
-    let form = match &batch.payload {
+/// Returns a batch's totals per service, metric and label.
+pub(super) fn measure_batch(payload: &Payload) -> GroupSums {
+    measure(payload, true)
+}
+
+/// Returns a batch's totals per service, which needs no hashing.
+pub(super) fn measure_services(payload: &Payload) -> GroupSums {
+    measure(payload, false)
+}
+
+fn measure(payload: &Payload, is_detailed: bool) -> GroupSums {
+    let form = match payload {
         Payload::Otlp(_) | Payload::OtlpProfiles(_) => DataModel::Otlp,
         Payload::Prometheus(_) => DataModel::Prometheus,
         Payload::Loki(_) => DataModel::Loki,
         Payload::Pyroscope(_) => DataModel::Pyroscope,
     };
     let mut totals = BatchTotals {
-        signal: batch.signal(),
+        signal: payload.signal(),
         form,
+        is_detailed,
         groups: Vec::new(),
         indexes: HashMap::new(),
         previous: 0,
     };
 
-    match &batch.payload {
+    match payload {
         Payload::Otlp(otlp) => {
             // The payload was validated on ingestion.
             if let Ok(body) = otlp.bytes() {
@@ -102,7 +114,8 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
             }
         }
         Payload::OtlpProfiles(profiles) => totals.otlp_profiles(&profiles.body),
-        Payload::Prometheus(series) => totals.prometheus(series.body()),
+        Payload::Prometheus(series) if is_detailed => totals.prometheus(series.body()),
+        Payload::Prometheus(series) => totals.prometheus_jobs(series.body()),
         Payload::Loki(loki) => {
             for stream in loki.streams() {
                 let size = stream.entries.iter().map(|entry| {
@@ -115,7 +128,9 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
                 let labels = &stream.labels;
                 let (label, service) = labels.service().unwrap_or((SERVICE_NAME, ""));
                 totals.add(UsageDimension::Service(label), service, items, bytes);
-                totals.labels(labels.iter(), items);
+                if is_detailed {
+                    totals.labels(labels.iter(), items);
+                }
             }
         }
         Payload::Pyroscope(profiles) => {
@@ -127,7 +142,8 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
         }
     }
 
-    totals.finish(batch.context.tenant.as_str())
+    let groups = totals.groups.into_iter();
+    groups.map(|group| (group.key, group.totals)).collect()
 }
 
 /// Adds a label to a series' hash. The result does not depend on the order of the labels.
@@ -172,7 +188,10 @@ impl BatchTotals {
         *self.indexes.entry(key).or_insert_with_key(|key| {
             self.groups.push(BatchGroup {
                 key: key.clone(),
-                totals: GroupTotals::default(),
+                totals: GroupTotals {
+                    batches: 1,
+                    ..GroupTotals::default()
+                },
                 successor: 0,
             });
             self.groups.len() - 1
@@ -250,15 +269,43 @@ impl BatchTotals {
         }
     }
 
+    /// Looks up a group only when the job changes, because consecutive series usually share it.
+    fn prometheus_jobs(&mut self, body: &[u8]) {
+        let mut add = |job: &[u8], items: u64, bytes: u64| {
+            if bytes > 0 {
+                let job = str::from_utf8(job).unwrap_or_default();
+                self.add(UsageDimension::Service("job"), job, items, bytes);
+            }
+        };
+        let mut current: &[u8] = &[];
+        let (mut items, mut bytes) = (0_u64, 0_u64);
+        for series in protos::prometheus::series(body) {
+            let (labels, rest) = series.split_labels();
+            let job = labels.iter_bytes().find(|(name, _)| *name == b"job");
+            let job = job.unwrap_or_default().1;
+            if job != current {
+                add(current, items, bytes);
+                (current, items, bytes) = (job, 0, 0);
+            }
+            items += rest.items();
+            bytes += series.bytes().len() as u64;
+        }
+        add(current, items, bytes);
+    }
+
     fn otlp(&mut self, body: &[u8]) {
         for resource in resources(body) {
             let service = resource.attribute(SERVICE_ATTRIBUTE);
             let service = service.map(|value| value.to_text()).unwrap_or_default();
-            let resource_id = resource.attributes().fold(0, with_attribute);
+            let identifying = self.is_detailed.then(|| resource.attributes());
+            let resource_id =
+                identifying.map_or(0, |attributes| attributes.fold(0, with_attribute));
             let mut items = 0;
             for entry in resource.scopes().flat_map(|scope| scope.entries()) {
                 items += match self.signal {
-                    Signal::Metrics => self.add_metric(entry, resource_id),
+                    Signal::Metrics if self.is_detailed => self.add_metric(entry, resource_id),
+                    Signal::Metrics => Metric::new(entry).points().count() as u64,
+                    _ if !self.is_detailed => 1,
                     Signal::Logs => {
                         self.attributes(
                             UsageDimension::Label,
@@ -274,7 +321,9 @@ impl BatchTotals {
                 };
             }
 
-            self.attributes(UsageDimension::Resource, resource.attributes(), items);
+            if self.is_detailed {
+                self.attributes(UsageDimension::Resource, resource.attributes(), items);
+            }
             let bytes = resource.bytes().len() as u64;
             self.add(
                 UsageDimension::Service(SERVICE_ATTRIBUTE),
@@ -328,43 +377,22 @@ impl BatchTotals {
             );
         }
     }
-
-    /// Returns the groups and the tenant's total, which is the sum over all services.
-    fn finish(self, tenant: &str) -> HashMap<UsageKey, GroupTotals> {
-        let groups = self.groups.into_iter();
-        let mut sums: HashMap<_, _> = groups.map(|group| (group.key, group.totals)).collect();
-
-        let mut whole = GroupTotals::default();
-        for (key, sum) in &sums {
-            if matches!(key.kind, UsageDimension::Service(_)) {
-                whole.add(sum, 1.0);
-            }
-        }
-        // A tenant has no rule that depends on the data model, so all its data shares one key.
-        let key = UsageKey {
-            signal: self.signal,
-            form: DataModel::Otlp,
-            kind: UsageDimension::Tenant,
-            name: tenant.into(),
-        };
-        sums.insert(key, whole);
-        sums
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use protos::prometheus::{LabelSet, SeriesWriter};
     use serde_json::json;
 
     use super::*;
-    use crate::batch::{BatchContext, Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload};
+    use crate::batch::{Labels, LokiEntry, LokiPayload, LokiStream, OtlpPayload};
 
     /// Returns a lookup for a group's items, bytes and distinct values in a payload.
     fn totals_lookup(payload: Payload) -> impl Fn(UsageDimension, &str) -> (f64, f64, usize) {
-        let sums = measure_batch(&Batch {
-            context: BatchContext::default(),
-            payload,
-        });
+        let sums = measure_batch(&payload);
+        let mut services = sums.clone();
+        services.retain(|key, _| matches!(key.kind, UsageDimension::Service(_)));
+        assert_eq!(measure_services(&payload), services);
         move |kind, name| {
             let mut sums = sums.iter();
             let found = sums.find(|(key, _)| key.kind == kind && &*key.name == name);
@@ -413,6 +441,23 @@ mod tests {
     }
 
     #[test]
+    fn series_are_grouped_by_job() {
+        let mut writer = SeriesWriter::new();
+        for job in ["shop", "bank", "shop"] {
+            let mut labels = Vec::new();
+            LabelSet::from_iter([("__name__", "up"), ("job", job)])
+                .encode(&mut labels)
+                .unwrap();
+            writer.sample(&labels, 1.0, 1, None);
+        }
+        let (body, written) = writer.take();
+        let series = crate::batch::PrometheusPayload::new(body.into(), written);
+        let sum = totals_lookup(Payload::Prometheus(series));
+        let items = |job| sum(UsageDimension::Service("job"), job).0;
+        assert_eq!([items("shop"), items("bank")], [2.0, 1.0]);
+    }
+
+    #[test]
     fn log_lines_are_grouped_by_service_and_label() {
         let stream = |labels: &[(&str, &str)], lines: &[&str]| LokiStream {
             labels: Labels::from_iter(labels.iter().copied()),
@@ -436,6 +481,5 @@ mod tests {
             (1.0, 1.0, 0)
         );
         assert_eq!(sum(UsageDimension::Label, "pod"), (4.0, 12.0, 3));
-        assert_eq!(sum(UsageDimension::Tenant, ""), (4.0, 10.0, 0));
     }
 }

@@ -33,12 +33,6 @@ impl DistinctCount {
         other.smallest.iter().for_each(|hash| self.insert(*hash));
     }
 
-    /// Whether a label value was counted. Beyond [`HASHES_MAX`] values, most are not retained.
-    pub(crate) fn contains(&self, value: &str) -> bool {
-        self.smallest
-            .contains(&xxhash_rust::xxh3::xxh3_64(value.as_bytes()))
-    }
-
     /// Returns the estimated number of distinct values.
     pub fn estimate(&self) -> usize {
         match self.smallest.last() {

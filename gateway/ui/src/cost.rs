@@ -11,13 +11,20 @@ use crate::{
     units,
 };
 
+/// The value of [`PageSelection::destination`] that adds up all destinations.
+pub const ALL_DESTINATIONS: &str = "all";
+
 /// The data for the cost page.
 #[derive(Clone, Debug, Default)]
 pub struct CostPage {
     /// The time covered, at most one hour.
     pub lasted: Duration,
-    /// The selected nodes, time range and order.
+    /// The selected nodes, time range, order and destination.
     pub selection: PageSelection,
+    /// The destinations that were sent data.
+    pub destinations: Vec<String>,
+    /// The destinations whose data the tables count, in words. Empty for all.
+    pub shown: Vec<String>,
     /// The tables.
     pub parts: Vec<CostTable>,
     /// The current state of the log budgets, whatever the time range.
@@ -37,7 +44,21 @@ pub struct CostTable {
     pub more: usize,
 }
 
-/// A service, a metric, a label or a tenant.
+/// How reliable the figures of an entry are. The numbers count the sampled batches that had it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CostBasis {
+    /// Every batch was counted.
+    #[default]
+    Exact,
+    /// They are estimated from enough batches.
+    Sampled(u64),
+    /// The batches are enough for the totals, but not for the rate.
+    TooFewForRate(u64),
+    /// The batches are too few for any figure.
+    TooFew(u64),
+}
+
+/// A service, a metric, a label, a tenant or a destination.
 #[derive(Clone, Debug, Default)]
 pub struct CostEntry {
     /// The name, which may be empty.
@@ -48,6 +69,10 @@ pub struct CostEntry {
     pub items: u64,
     /// The uncompressed size in bytes.
     pub bytes: u64,
+    /// The recent items per second.
+    pub rate: f64,
+    /// How reliable the figures are.
+    pub basis: CostBasis,
     /// The fraction of all bytes.
     pub share: f64,
     /// The number of distinct values of a label, or of series of a metric.
@@ -81,9 +106,12 @@ impl CostPage {
                 (nothing("No destination has received data in this time range. Results appear within \
                      a minute of the first data."))
             } @else {
+                (self.selection.destination_links(&self.destinations))
                 p.note {
-                    "Data accepted for destinations in the last " (units::duration(self.lasted))
-                    ". Sizes are uncompressed, and all values are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
+                    "Data for "
+                    @if self.shown.is_empty() { "all destinations, with every copy counted," } @else { (self.shown.join(", ")) }
+                    " in the last " (units::duration(self.lasted))
+                    ". Sizes are uncompressed. Rates cover the last two minutes, or a longer scrape interval. Where figures are estimated, counts of series and values include only the sampled batches, so they can be too low."
                 }
                 (self.selection.order_links())
             }
@@ -110,6 +138,8 @@ impl CostTable {
                             th.number { "Items" }
                             @if has_values { th.number { (self.count_heading) } }
                             th { "Reduce" }
+                            th.number { "Rate" }
+                            th { "Basis" }
                         }
                     }
                     tbody { @for spender in &self.spenders { (spender.row(&self.count_heading)) } }
@@ -134,7 +164,9 @@ impl CostEntry {
                     }
                     (format!("{percent:.0} %"))
                 }
-                td.number data-label="Items" { (units::short(self.items as f64)) }
+                td.number data-label="Items" {
+                    @if self.basis == CostBasis::Exact { (units::whole(self.items)) } @else { (units::short(self.items as f64)) }
+                }
                 @if !count_heading.is_empty() { td.number data-label=(count_heading) { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
                 td {
                     @if let Some(rules) = &self.aggregation {
@@ -155,6 +187,15 @@ impl CostEntry {
                         }
                     }
                 }
+                td.number data-label="Rate" { (units::short(self.rate)) "/s" }
+                td data-label="Basis" {
+                    @match self.basis {
+                        CostBasis::Exact => "exact",
+                        CostBasis::Sampled(batches) => { (units::whole(batches)) " batches" },
+                        CostBasis::TooFewForRate(batches) => { "too few batches for the rate (" (batches) ")" },
+                        CostBasis::TooFew(batches) => { span.short { "too few batches (" (batches) ")" } },
+                    }
+                }
             }
         }
     }
@@ -170,6 +211,8 @@ mod tests {
         let spender = CostEntry {
             name: "<b>shop</b>".into(),
             share: 0.25,
+            rate: 1500.0,
+            basis: CostBasis::TooFew(3),
             component: Some("loki.process".into()),
             rule: Some("stage.match { }".into()),
             aggregation: Some(AggregationRules {
@@ -195,6 +238,8 @@ mod tests {
         for expected in [
             "&lt;b&gt;shop",
             "25 %",
+            "1.5k/s",
+            "too few batches (3)",
             "saves 198 series",
             "&lt;i&gt;",
             "stage.match { }",

@@ -40,6 +40,8 @@ pub struct PageSelection {
     pub range: Option<u64>,
     /// The order of the cost tables.
     pub sort: CostOrder,
+    /// The destination that the cost tables count, or `None` for the largest of each signal.
+    pub destination: Option<String>,
     /// The names of all members. Empty without a cluster.
     #[serde(skip)]
     pub members: Vec<String>,
@@ -61,14 +63,19 @@ pub(crate) fn query(node: Option<&str>, range: Option<u64>, sort: CostOrder) -> 
     )
 }
 
-fn link(query: &str, is_current: bool, text: &str) -> Markup {
+fn link(query: &str, destination: Option<&str>, is_current: bool, text: &str) -> Markup {
+    let query = match destination.map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC)) {
+        Some(name) if query == "?" => format!("?destination={name}"),
+        Some(name) => format!("{query}&destination={name}"),
+        None => query.to_owned(),
+    };
     html! { a href=(query) aria-current=[is_current.then_some("true")] { (text) } }
 }
 
 impl PageSelection {
     pub(crate) fn node_links(&self) -> Markup {
         let to = |node: Option<&str>| {
-            link(
+            self.link(
                 &query(node, self.range, self.sort),
                 node == self.node.as_deref(),
                 node.unwrap_or("Whole cluster"),
@@ -87,11 +94,33 @@ impl PageSelection {
         }
     }
 
+    /// Returns a link that keeps the selected destination.
+    fn link(&self, query: &str, is_current: bool, text: &str) -> Markup {
+        link(query, self.destination.as_deref(), is_current, text)
+    }
+
+    pub(crate) fn destination_links(&self, destinations: &[String]) -> Markup {
+        let query = query(self.node.as_deref(), self.range, self.sort);
+        let to = |name: Option<&str>, text: &str| {
+            link(&query, name, name == self.destination.as_deref(), text)
+        };
+        html! {
+            @if destinations.len() > 1 || self.destination.is_some() {
+                nav.ranges.choices aria-label="Destination" {
+                    "Destination"
+                    (to(None, "Largest of each signal"))
+                    @for name in destinations { (to(Some(name), name)) }
+                    (to(Some(crate::ALL_DESTINATIONS), "All"))
+                }
+            }
+        }
+    }
+
     pub(crate) fn range_links(&self, shown: u64) -> Markup {
         html! {
             nav aria-label="Time range" {
                 @for (seconds, name) in RANGES {
-                    (link(&query(self.node.as_deref(), Some(seconds), self.sort), seconds == shown, name))
+                    (self.link(&query(self.node.as_deref(), Some(seconds), self.sort), seconds == shown, name))
                 }
             }
         }
@@ -102,7 +131,7 @@ impl PageSelection {
             nav.ranges.choices aria-label="Order" {
                 "Sort by"
                 @for sort in [CostOrder::Cardinality, CostOrder::Size, CostOrder::Items] {
-                    (link(&query(self.node.as_deref(), self.range, sort), sort == self.sort, sort.name()))
+                    (self.link(&query(self.node.as_deref(), self.range, sort), sort == self.sort, sort.name()))
                 }
             }
         }

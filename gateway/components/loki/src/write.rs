@@ -35,7 +35,7 @@ use engine::{
         StagedWrites, Tenant, TenantSource,
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
-    graph::{self, ComponentContext, ComponentError, TenantRole},
+    graph::{self, ComponentContext, ComponentError, TenantAmount, TenantRole},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -69,6 +69,7 @@ impl graph::Component for Component {
     type Exports = ReceiverExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        ctx.input().record_sent_by_endpoint();
         let queues = arguments.queues(ctx.id())?;
         let mut endpoints: Vec<EndpointSender> = Vec::new();
         for (number, endpoint) in arguments.endpoints.iter().enumerate() {
@@ -174,6 +175,12 @@ impl Consumer for Component {
                     }
                 };
                 endpoint.stage(bodies, &mut staged).await?;
+                self.ctx.input().record_sent(
+                    &endpoint.sender.name(),
+                    &batch.payload,
+                    bodies.amounts.clone(),
+                    &mut staged.effects,
+                );
             }
             Ok(staged)
         })
@@ -194,6 +201,7 @@ fn fallback_tenant<'a>(context: &'a BatchContext, tenant_id: &'a Tenant) -> &'a 
 /// The requests for a batch, by tenant, and the streams that cannot be sent.
 struct EncodedBatch {
     requests: Vec<(Tenant, bytes::Bytes, u64)>,
+    amounts: Vec<TenantAmount>,
     rejected: Vec<RejectedStream>,
 }
 

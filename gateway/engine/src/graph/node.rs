@@ -92,6 +92,7 @@ impl ComponentSlot {
         let services = services_of(node, services);
         let health = HealthReport::new();
         let mut port = ComponentPort::new(node.id.clone(), &services, health.states());
+        port.sent_data = Some(services.shared_state());
         port.accepts_profiles =
             matches!(node.kind, BlockKind::Component(definition) if definition.accepts_profiles);
         if matches!(node.kind, BlockKind::Component(definition) if definition.counts_spans) {

@@ -23,11 +23,13 @@ use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
 use super::{
-    QueueRevisions, StateList, TotalFailure, headers::HeaderLinks, upstream::UpstreamLinks,
+    QueueRevisions, SentBatch, SentDataSlot, StateList, TenantAmount, TotalFailure,
+    headers::HeaderLinks, upstream::UpstreamLinks,
 };
 use crate::{
     batch::{
-        Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, RefusalCause, Signal, StagedWrites,
+        Batch, CommitEffects, ConsumeFuture, Consumer, MetricUnit, Payload, Refusal, RefusalCause,
+        Signal, StagedWrites,
     },
     services::Services,
     telemetry::MetricsRegistry,
@@ -63,6 +65,10 @@ pub struct ComponentPort {
     /// Whether a missing output is an error rather than a way to drop data.
     needs_output: AtomicBool,
     has_logged_dead_end: AtomicBool,
+    /// Set for a component of the graph, as opposed to a part of one.
+    pub(super) sent_data: Option<Arc<SentDataSlot>>,
+    /// Whether the component calls [`ComponentPort::record_sent`] itself.
+    records_sent_data: AtomicBool,
     pub(super) accepts_profiles: bool,
     /// Set if the component counts spans.
     pub(super) span_counter: Option<Arc<()>>,
@@ -103,6 +109,8 @@ impl ComponentPort {
             forwards_data: AtomicBool::new(false),
             needs_output: AtomicBool::new(false),
             has_logged_dead_end: AtomicBool::new(false),
+            sent_data: None,
+            records_sent_data: AtomicBool::new(false),
             accepts_profiles: false,
             span_counter: None,
             reload_state: OnceLock::new(),
@@ -162,6 +170,43 @@ impl ComponentPort {
     /// Subscribes to the component's output, even if that has no consumers.
     pub fn output_tap(&self) -> Tap {
         self.output_tap.subscribe()
+    }
+
+    /// Declares that the component calls [`ComponentPort::record_sent`], because its endpoints are
+    /// not sent its input as it is.
+    pub fn record_sent_by_endpoint(&self) {
+        self.records_sent_data.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts data for the cost page once `effects` are applied.
+    pub fn record_sent(
+        &self,
+        destination: &Arc<str>,
+        payload: &Payload,
+        tenants: Vec<TenantAmount>,
+        effects: &mut CommitEffects,
+    ) {
+        if let Some(observer) = self.sent_data.as_ref().and_then(|slot| slot.0.get()) {
+            let batch = SentBatch {
+                component: &self.id,
+                destination,
+                payload,
+                tenants,
+            };
+            observer.clone().observe(batch, effects);
+        }
+    }
+
+    /// Returns the effects that count a destination's input as the data that it is sent.
+    fn record_input_as_sent(&self, batch: &Batch) -> Option<CommitEffects> {
+        self.sent_data.as_ref()?.0.get()?;
+        if self.has_outputs() || self.records_sent_data.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut effects = CommitEffects::default();
+        let tenants = vec![TenantAmount::of(&batch.context.tenant, &batch.payload)];
+        self.record_sent(&self.id, &batch.payload, tenants, &mut effects);
+        Some(effects)
     }
 
     /// Records that the component has an output.
@@ -383,10 +428,14 @@ impl Consumer for ComponentPort {
             let signal = batch.signal();
             let items = batch.items();
             let tracked = self.trace_tracker.watch(&batch);
+            let sent = self.record_input_as_sent(&batch);
 
             let mut result = consumer.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
+                if let Some(sent) = sent {
+                    staged.effects.merge(sent);
+                }
                 // A full queue that a reload has disconnected must not block the current outputs.
                 // The data only moves within the WAL.
                 if hop.is_some_and(|hop| hop.is_detached.load(Ordering::Relaxed)) {

@@ -1,10 +1,17 @@
-//! The cost page: the largest sources of data, estimated by sampling what destinations accept.
+//! The cost page: the largest sources of the data that destinations are sent.
 
-use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::{extract::Query, response::Response};
 use serde::{Deserialize, Serialize};
-use ui::{AggregationRules, BudgetTable, CostEntry, CostOrder, CostPage, CostTable, PageSelection};
+use ui::{
+    ALL_DESTINATIONS, AggregationRules, BudgetTable, CostBasis, CostEntry, CostOrder, CostPage,
+    CostTable, PageSelection,
+};
 
 use super::{PageRequest, log_budgets};
 use crate::{
@@ -13,7 +20,9 @@ use crate::{
         redact,
     },
     app::App,
-    usage::{FamilySavings, GroupTotals, UsageDimension, UsageKey, rule},
+    usage::{
+        DestinationFilter, FamilySavings, GroupTotals, RATE_WINDOW, UsageDimension, UsageKey, rule,
+    },
 };
 
 /// Maximum number of rows per table.
@@ -23,6 +32,12 @@ const SHOWN: usize = 20;
 /// higher in the cluster than on one node.
 const REPORTED: usize = 60;
 
+/// A total from fewer batches has a standard error above 30%.
+const TOTAL_BATCHES_MIN: u64 = 10;
+
+/// A rate from fewer batches has a standard error above 50%.
+const RATE_BATCHES_MIN: f64 = 4.0;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum TableKind {
     ServiceTotals,
@@ -30,6 +45,7 @@ enum TableKind {
     Metrics,
     Labels,
     Tenants,
+    Destinations,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,6 +64,8 @@ pub(in crate::admin) struct NodeCost {
     lasted: Duration,
     bytes: f64,
     rows: Vec<(TableKind, RowKey, GroupTotals)>,
+    /// The totals of all destinations, whichever are selected.
+    destinations: Vec<(RowKey, GroupTotals)>,
     /// The number of rows of each table before truncation.
     lengths: BTreeMap<TableKind, usize>,
     budgets: BudgetTable,
@@ -57,19 +75,69 @@ pub(super) async fn page(
     request: PageRequest,
     Query(mut selection): Query<PageSelection>,
 ) -> Response {
-    let query = PeerQuery::Cost {
-        seconds: selection.range.unwrap_or(u64::MAX),
-        order: selection.sort,
+    let (seconds, order) = (selection.range.unwrap_or(u64::MAX), selection.sort);
+    let query = |destinations| PeerQuery::Cost {
+        seconds,
+        order,
+        destinations,
     };
-    let nodes = query_selected(&request.app, &query, &mut selection).await;
+    selection.destination.take_if(|name| name.is_empty());
+    let filter = match selection.destination.clone() {
+        Some(name) if name == ALL_DESTINATIONS => DestinationFilter::All,
+        Some(name) => DestinationFilter::Named(name),
+        None => {
+            let no_rows = query(DestinationFilter::BySignal(BTreeMap::new()));
+            let nodes = query_selected(&request.app, &no_rows, &mut selection.clone()).await;
+            let nodes: Vec<NodeCost> = nodes.into_values().collect();
+            DestinationFilter::BySignal(largest_destinations(&nodes))
+        }
+    };
+    let shown = match &filter {
+        DestinationFilter::All => Vec::new(),
+        DestinationFilter::Named(name) => vec![name.clone()],
+        DestinationFilter::BySignal(names) => {
+            let names = names.iter();
+            names
+                .map(|(signal, name)| format!("{name} ({signal})"))
+                .collect()
+        }
+    };
+
+    let nodes = query_selected(&request.app, &query(filter), &mut selection).await;
     let has_patterns = request.app.services().live_debugging().is_allowed();
-    let page = merge_costs(nodes.into_values().collect(), selection, has_patterns);
+    let page = CostPage {
+        shown,
+        ..merge_costs(nodes.into_values().collect(), selection, has_patterns)
+    };
     request.respond(page.render(&request.frame))
 }
 
+/// Returns the destination that is sent the most bytes, by signal.
+fn largest_destinations(nodes: &[NodeCost]) -> BTreeMap<String, String> {
+    let mut bytes: BTreeMap<&RowKey, f64> = BTreeMap::new();
+    for (key, sum) in nodes.iter().flat_map(|node| &node.destinations) {
+        *bytes.entry(key).or_default() += sum.bytes;
+    }
+    let mut ascending: Vec<_> = bytes.into_iter().rev().collect();
+    ascending.sort_by(|(_, one), (_, other)| one.total_cmp(other));
+
+    let mut largest = BTreeMap::new();
+    for (key, _) in ascending {
+        largest.insert(key.signal.clone(), key.name.clone());
+    }
+    largest
+}
+
 /// Returns this node's rows for the last `seconds`.
-pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> NodeCost {
-    let totals = app.usage().totals_within(Duration::from_secs(seconds));
+pub(in crate::admin) fn node_cost(
+    app: &App,
+    seconds: u64,
+    order: CostOrder,
+    filter: &DestinationFilter,
+) -> NodeCost {
+    let totals = app
+        .usage()
+        .totals_within(Duration::from_secs(seconds), filter);
     let mut tables = Tables::new();
     let mut bytes = 0.0;
     for (key, sum) in totals
@@ -107,8 +175,20 @@ pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> 
             .take(REPORTED)
             .map(move |(key, sum)| (kind, key, sum))
     });
+    let destinations = totals
+        .destinations
+        .into_iter()
+        .map(|((name, signal), sum)| {
+            let key = RowKey {
+                name: name.to_string(),
+                signal: signal.to_string(),
+                rule: None,
+            };
+            (key, sum)
+        });
     NodeCost {
         lasted: totals.lasted,
+        destinations: destinations.collect(),
         bytes,
         rows: rows.collect(),
         lengths,
@@ -120,13 +200,15 @@ fn row_key(key: &UsageKey) -> RowKey {
     RowKey {
         name: redact::url(&key.name).into_owned(),
         signal: key.signal.to_string(),
-        rule: rule(key).map(|rule| {
-            (
-                rule.component.to_owned(),
-                redact::url(&rule.text).into_owned(),
-            )
-        }),
+        rule: rule(key)
+            .filter(|rule| has_no_secret(&rule.text))
+            .map(|rule| (rule.component.to_owned(), rule.text)),
     }
+}
+
+/// Whether a rule can be shown. With a hidden value, it would match nothing.
+fn has_no_secret(rule: &str) -> bool {
+    redact::url(rule) == rule
 }
 
 fn add_row(tables: &mut Tables, kind: TableKind, key: RowKey, sum: &GroupTotals) {
@@ -165,6 +247,22 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
         add_row(&mut tables, kind, key, &sum);
     }
 
+    let mut destinations = BTreeSet::new();
+    let mut all_bytes = 0.0;
+    for (key, sum) in nodes
+        .iter_mut()
+        .flat_map(|node| node.destinations.drain(..))
+    {
+        destinations.insert(key.name.clone());
+        all_bytes += sum.bytes;
+        add_row(&mut tables, TableKind::Destinations, key, &sum);
+    }
+
+    let lasted = nodes
+        .iter()
+        .map(|node| node.lasted)
+        .max()
+        .unwrap_or_default();
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
     let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
     let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
@@ -175,6 +273,12 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
             TableKind::Metrics => ("Metrics", "Series"),
             TableKind::Labels => ("Labels", "Values"),
             TableKind::Tenants => ("Tenants", ""),
+            TableKind::Destinations => ("Destinations", ""),
+        };
+        let whole = if kind == TableKind::Destinations {
+            all_bytes
+        } else {
+            bytes
         };
         let lengths = nodes
             .iter()
@@ -187,18 +291,17 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
                 .take(SHOWN)
                 .map(|(key, sum)| CostEntry {
                     aggregation: propose_aggregation(&savings, kind, &key),
-                    ..cost_entry(key, &sum, bytes)
+                    basis: basis_of(&sum, lasted),
+                    ..cost_entry(key, &sum, whole)
                 })
                 .collect(),
         }
     });
 
     CostPage {
-        lasted: nodes
-            .iter()
-            .map(|node| node.lasted)
-            .max()
-            .unwrap_or_default(),
+        lasted,
+        destinations: destinations.into_iter().collect(),
+        shown: Vec::new(),
         parts: parts.collect(),
         budgets,
         selection,
@@ -215,11 +318,24 @@ fn propose_aggregation(
         TableKind::Labels if key.signal == "metrics" => savings.propose_for_label(&key.name)?,
         _ => return None,
     };
-    Some(AggregationRules {
-        text: redact::url(&proposal.rules).into_owned(),
+    has_no_secret(&proposal.rules).then_some(AggregationRules {
+        text: proposal.rules,
         inputs: proposal.inputs,
         outputs: proposal.outputs,
     })
+}
+
+fn basis_of(sum: &GroupTotals, lasted: Duration) -> CostBasis {
+    let rate_batches = sum.batches as f64 * RATE_WINDOW.div_duration_f64(lasted.max(RATE_WINDOW));
+    if !sum.is_estimate {
+        CostBasis::Exact
+    } else if sum.batches < TOTAL_BATCHES_MIN {
+        CostBasis::TooFew(sum.batches)
+    } else if rate_batches < RATE_BATCHES_MIN {
+        CostBasis::TooFewForRate(sum.batches)
+    } else {
+        CostBasis::Sampled(sum.batches)
+    }
 }
 
 fn cost_entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
@@ -227,19 +343,38 @@ fn cost_entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
     CostEntry {
         name: key.name,
         signal: key.signal,
-        items: sum.items as u64,
-        bytes: sum.bytes as u64,
+        items: sum.items.round() as u64,
+        bytes: sum.bytes.round() as u64,
+        rate: sum.rate,
         share: if whole > 0.0 { sum.bytes / whole } else { 0.0 },
         values: Some(sum.values.estimate()),
         component,
         rule,
-        aggregation: None,
+        ..CostEntry::default()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn estimates_from_few_batches_are_marked() {
+        for (batches, is_estimate, minutes, expected) in [
+            (1, false, 60, CostBasis::Exact),
+            (9, true, 1, CostBasis::TooFew(9)),
+            (10, true, 1, CostBasis::Sampled(10)),
+            (60, true, 60, CostBasis::TooFewForRate(60)),
+            (240, true, 60, CostBasis::Sampled(240)),
+        ] {
+            let sum = GroupTotals {
+                batches,
+                is_estimate,
+                ..GroupTotals::default()
+            };
+            assert_eq!(basis_of(&sum, Duration::from_secs(60 * minutes)), expected);
+        }
+    }
 
     #[test]
     fn rows_of_all_nodes_are_added_before_they_are_sorted() {
@@ -255,6 +390,7 @@ mod tests {
             lasted: Duration::ZERO,
             bytes: 100.0,
             rows: vec![row(other, 9, 60), row("shop", 1, 40)],
+            destinations: Vec::new(),
             lengths: BTreeMap::new(),
             budgets: BudgetTable::default(),
         };

@@ -4,7 +4,7 @@ use syntax::SourceFile;
 use super::*;
 use crate::{
     app::check,
-    batch::{Batch, BatchContext, Payload, PrometheusPayload},
+    batch::{Payload, PrometheusPayload},
     graph::Stability,
     usage::breakdown::measure_batch,
 };
@@ -30,10 +30,8 @@ fn measure_metrics(names: &[&str]) -> FamilySavings {
     }
 
     let (body, written) = writer.take();
-    let totals = measure_batch(&Batch {
-        context: BatchContext::default(),
-        payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
-    });
+    let payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
+    let totals = measure_batch(&payload);
     FamilySavings::new(totals.iter().map(|(key, sum)| (&*key.name, &sum.savings)))
 }
 

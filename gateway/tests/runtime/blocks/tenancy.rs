@@ -1,6 +1,7 @@
 //! The `tenancy` block, judged by the data that a backend stores for each tenant.
 
 mod combinations;
+mod figures;
 mod identity;
 mod limits;
 mod propagation;

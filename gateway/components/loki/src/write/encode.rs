@@ -5,7 +5,10 @@ use std::{
     collections::{BTreeMap, HashSet},
 };
 
-use engine::batch::{LokiEntry, LokiStream, Tenant};
+use engine::{
+    batch::{LokiEntry, LokiStream, Tenant},
+    graph::TenantAmount,
+};
 use protos::loki::Writer;
 
 use super::{
@@ -51,6 +54,8 @@ pub(super) struct PushEncoder<'e> {
 struct RequestWriter {
     writer: Writer,
     streams: HashSet<String>,
+    entries: u64,
+    entry_bytes: u64,
 }
 
 impl<'e> PushEncoder<'e> {
@@ -66,6 +71,7 @@ impl<'e> PushEncoder<'e> {
             tenants: BTreeMap::new(),
             encoded: EncodedBatch {
                 requests: Vec::new(),
+                amounts: Vec::new(),
                 rejected: Vec::new(),
             },
         }
@@ -102,9 +108,12 @@ impl<'e> PushEncoder<'e> {
             requests.streams.insert(text.clone());
         }
 
+        requests.entries += stream.entries.len() as u64;
         let writer = &mut requests.writer;
         for entry in &stream.entries {
-            let next = entry_size(entry) + text.len() + AROUND_LINE;
+            let size = entry_size(entry);
+            requests.entry_bytes += size as u64;
+            let next = size + text.len() + AROUND_LINE;
             if !writer.is_empty() && writer.len() + next > self.bytes_max {
                 writer.end_stream(&text);
                 let (body, items) = writer.finish();
@@ -140,6 +149,11 @@ impl<'e> PushEncoder<'e> {
 
     pub(super) fn finish(mut self) -> EncodedBatch {
         for (tenant, mut requests) in self.tenants {
+            self.encoded.amounts.push(TenantAmount {
+                tenant: tenant.clone(),
+                items: requests.entries,
+                bytes: requests.entry_bytes,
+            });
             let (body, items) = requests.writer.finish();
             if items > 0 {
                 self.encoded.requests.push((tenant, body.into(), items));

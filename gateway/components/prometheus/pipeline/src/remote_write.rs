@@ -39,7 +39,7 @@ use engine::{
         self, APPLIED_RULES, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
         QueueSender, admit,
     },
-    graph::{self, ComponentContext, ComponentError, TenantRole, TotalFailure},
+    graph::{self, ComponentContext, ComponentError, TenantAmount, TenantRole, TotalFailure},
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise_timestamp};
@@ -87,6 +87,7 @@ impl graph::Component for Component {
     type Exports = ReceiverExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        ctx.input().record_sent_by_endpoint();
         let mut routes: Vec<EndpointGroup> = Vec::new();
         let keys = arguments.keys();
         let identities = keys.iter().zip(&arguments.endpoints);
@@ -254,6 +255,12 @@ impl Component {
                     };
                     batch.context.metadata =
                         endpoint.build_metadata(replica, &batch.context.metadata);
+                    self.ctx.input().record_sent(
+                        &endpoint.sender.name(),
+                        &batch.payload,
+                        vec![TenantAmount::of(&batch.context.tenant, &batch.payload)],
+                        &mut writes.effects,
+                    );
                     writes.merge(endpoint.sender.consume(batch).await?);
                 }
             }
