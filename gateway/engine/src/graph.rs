@@ -51,7 +51,7 @@ mod upstream;
 pub use crate::error::{ComponentError, ErrorContext};
 pub use crate::panic::{catch_panic, restart_on_panic};
 pub use crate::states::{
-    StateKind, StateList, StatePublisher, StateSummary, TargetState, TotalFailure,
+    RefusalMessage, StateKind, StateList, StatePublisher, StateSummary, TargetState, TotalFailure,
 };
 pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, NoExports};

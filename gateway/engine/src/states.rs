@@ -23,6 +23,9 @@ const INPUT_ERROR_REFRESH: Duration = Duration::from_secs(1);
 /// The most input errors that one component lists.
 const INPUT_ERRORS_MAX: usize = 16;
 
+/// The most tenants, signals and reasons for which one component keeps the error of a refusal.
+const REFUSAL_ERRORS_MAX: usize = 64;
+
 /// Messages can quote a client or a server.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
@@ -108,6 +111,20 @@ pub struct StateSummary {
     pub count: usize,
 }
 
+/// The last error with which a component refused a tenant's data.
+#[derive(Clone, Debug)]
+pub struct RefusalMessage {
+    /// The signal's name.
+    pub signal: &'static str,
+    /// The tenant's name.
+    pub tenant: String,
+    /// The ledger reason.
+    pub reason: &'static str,
+    /// The error. Known secrets are hidden, but URLs are not redacted.
+    pub message: String,
+    last_seen: Instant,
+}
+
 /// The states of one component. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct StateList(Arc<Mutex<StateTable>>);
@@ -118,6 +135,7 @@ struct StateTable {
     targets: BTreeMap<(u64, String), TargetState>,
     /// By name.
     input_errors: BTreeMap<String, InputErrorEntry>,
+    refusals: Vec<RefusalMessage>,
     /// See [`StatePublisher::set_working`].
     working_overrides: BTreeMap<u64, bool>,
     publishers: u64,
@@ -134,6 +152,12 @@ impl StateTable {
     fn expire_input_errors(&mut self) {
         self.input_errors
             .retain(|_, entry| entry.last_seen.elapsed() < entry.lifetime);
+    }
+
+    fn expire_refusals(&mut self) {
+        let now = Instant::now();
+        self.refusals
+            .retain(|refusal| now - refusal.last_seen < INPUT_ERROR_LIFETIME);
     }
 
     fn remove_published_by(&mut self, publisher: u64) -> BTreeMap<String, TargetState> {
@@ -177,6 +201,45 @@ impl StateList {
     /// same `name`, which must not come from a client.
     pub fn bad_input(&self, name: &str, message: impl fmt::Display) {
         self.add_input_error(name, &message, INPUT_ERROR_LIFETIME, None);
+    }
+
+    /// Like [`bad_input`](Self::bad_input), and also keeps the message for this tenant and signal.
+    pub(crate) fn record_refusal(
+        &self,
+        signal: &'static str,
+        tenant: &str,
+        reason: &'static str,
+        message: impl fmt::Display,
+    ) {
+        self.bad_input(reason, &message);
+
+        let mut table = self.0.lock();
+        let previous = table.refusals.iter().position(|known| {
+            known.tenant == tenant && known.reason == reason && known.signal == signal
+        });
+        if let Some(index) = previous {
+            if table.refusals[index].last_seen.elapsed() < INPUT_ERROR_REFRESH {
+                return;
+            }
+            table.refusals.swap_remove(index);
+        }
+        table.expire_refusals();
+        if table.refusals.len() < REFUSAL_ERRORS_MAX {
+            table.refusals.push(RefusalMessage {
+                signal,
+                tenant: tenant.to_owned(),
+                reason,
+                message: TargetState::new(reason, StateKind::BadInput, message).message,
+                last_seen: Instant::now(),
+            });
+        }
+    }
+
+    /// The recent errors of refusals.
+    pub fn refusal_messages(&self) -> Vec<RefusalMessage> {
+        let mut table = self.0.lock();
+        table.expire_refusals();
+        table.refusals.clone()
     }
 
     fn add_input_error(
@@ -278,6 +341,7 @@ impl StateList {
         let mut table = self.0.lock();
         table.targets.clear();
         table.input_errors.clear();
+        table.refusals.clear();
     }
 }
 
@@ -518,5 +582,22 @@ mod tests {
         step.succeeded();
         step.failed("not JSON");
         assert!(list.all().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_messages_are_kept_by_tenant_bounded_and_expire() {
+        let list = StateList::default();
+        for tenant in 0..100 {
+            list.record_refusal("logs", &tenant.to_string(), "limit", tenant);
+        }
+        let kept = list.refusal_messages();
+        assert_eq!(kept.len(), REFUSAL_ERRORS_MAX);
+        assert!(kept.iter().all(|refusal| refusal.message == refusal.tenant));
+
+        tokio::time::advance(INPUT_ERROR_LIFETIME / 2).await;
+        list.record_refusal("logs", "0", "limit", "again");
+        tokio::time::advance(INPUT_ERROR_LIFETIME / 2).await;
+        let kept = list.refusal_messages().into_iter();
+        assert_eq!(Vec::from_iter(kept.map(|it| it.message)), ["again"]);
     }
 }

@@ -24,7 +24,7 @@ use self::cluster::list_cluster_problems;
 pub use self::{
     log_budgets::is_being_thinned,
     parked::describe_parked,
-    queues::{describe_lag, describe_pause},
+    queues::{describe_lag, describe_pause, describe_scope},
 };
 use super::{App, REMOTE};
 use crate::{

@@ -164,7 +164,8 @@ impl PushIngest {
     /// Counts the invalid items of a request, and publishes the first error.
     pub fn reject_invalid(&self, tenant: &Tenant, items: u64, error: &str) {
         self.rejected(tenant, "invalid", items);
-        self.intake.states().bad_input("invalid", error);
+        self.intake
+            .explain_refusal(self.signal, tenant, "invalid", error);
     }
 
     /// Counts refused items.

@@ -420,7 +420,7 @@ impl Intake {
             remaining -= items;
             self.refused(signal, tenant, reason, items);
             if let Some(message) = message.take() {
-                self.states.bad_input(reason, message);
+                self.explain_refusal(signal, tenant, reason, message);
             }
         }
     }
@@ -464,8 +464,22 @@ impl Intake {
         refusal: &Refusal,
         items: u64,
     ) {
+        let signal: Signal = signal.into();
         self.refused(signal, tenant, refusal.reason, items);
-        self.states.bad_input(refusal.reason, refusal);
+        self.explain_refusal(signal, tenant, refusal.reason, refusal);
+    }
+
+    /// Publishes the error message for items that [`Intake::refused`] counts.
+    pub fn explain_refusal(
+        &self,
+        signal: impl Into<Signal>,
+        tenant: &Tenant,
+        reason: &'static str,
+        message: impl std::fmt::Display,
+    ) {
+        let signal: Signal = signal.into();
+        self.states
+            .record_refusal(signal.as_str(), tenant.as_str(), reason, message);
     }
 
     /// Counts refused items for which there is no error message.

@@ -40,7 +40,7 @@ pub enum ProblemKind {
     ComponentStarting,
     /// No component reads a queue. The subject is the destination.
     NoConsumer,
-    /// A queue of the component is backing off.
+    /// A queue of the component is backing off. The subject is the endpoint, if it has several.
     DestinationFailing,
     /// A queue holds old data and is not catching up. The subject is the signal.
     QueueBehind,

@@ -1,7 +1,7 @@
 //! Lists the queues that are failing, behind, paused or without a consumer, and their parked data
 //! and dead letters.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, time::SystemTime};
 
 use ui::units;
 
@@ -10,10 +10,13 @@ use crate::{
     batch::{Signal, component_of, exact_name, exporter_type},
     delivery::DeadLetters,
     graph::{HealthState, NodeView},
-    ledger::{LedgerAccount, ManualPause, QueueBacklog, QueueLag, RetryableFailure},
+    ledger::{LedgerAccount, ManualPause, QueueBacklog, QueueLag},
     services::{NodeProblem, ProblemKind, ProblemSeverity, Services},
     telemetry::redact,
 };
+
+/// The most tenants that a problem names. The rest are counted.
+const NAMED_TENANTS_MAX: usize = 5;
 
 pub(super) fn list(
     services: &Services,
@@ -58,72 +61,123 @@ fn backlogs(accounts: &[LedgerAccount]) -> impl Iterator<Item = (&LedgerAccount,
         .filter_map(|account| Some((account, account.backlog.as_ref()?)))
 }
 
-/// A component has one queue per endpoint, signal and tenant, and they usually fail for the same
-/// reason. A queue that is behind has its error in that problem, so that the two do not alternate.
+/// The queues of a destination that fail with the same error.
+#[derive(Default)]
+struct SharedFailure<'a> {
+    tenants: Vec<&'a str>,
+    items: u64,
+    since: Option<SystemTime>,
+}
+
+/// Lists each error of each endpoint once. A queue that is behind has its error in that problem, so
+/// that the two do not alternate.
 fn failing_destinations(views: &[NodeView], accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
-    let mut failures: BTreeMap<&str, (&RetryableFailure, u64)> = BTreeMap::new();
+    let mut failures: BTreeMap<&str, BTreeMap<&str, SharedFailure<'_>>> = BTreeMap::new();
     for (account, backlog) in backlogs(accounts) {
         if let Some(failure) = &backlog.last_failure
             && backlog.pause.is_none()
             && backlog.lag.is_none()
         {
-            let (first, items) = failures
-                .entry(component_of(&account.component))
-                .or_insert((failure, 0));
-            *items += backlog.items;
-            if failure.since < first.since {
-                *first = failure;
-            }
+            let errors = failures.entry(&account.component).or_default();
+            let shared = errors.entry(&failure.message).or_default();
+            shared.tenants.push(&account.tenant);
+            shared.items += backlog.items;
+            shared.since = shared.since.into_iter().chain(failure.since).min();
         }
     }
-    for view in views
-        .iter()
-        .filter(|view| view.health.state != HealthState::Healthy)
-    {
-        failures.remove(&*view.id);
-    }
 
-    let problems = failures.into_iter().map(|(id, (failure, items))| {
-        let message = format!("{} ({items} items queued)", failure.message);
-        NodeProblem::new(
-            ProblemKind::DestinationFailing,
-            ProblemSeverity::Retrying,
-            &message,
-        )
-        .with_component(id)
-        .with_since(failure.since)
-    });
-    problems.collect()
+    let mut problems = Vec::new();
+    for (destination, errors) in failures {
+        let (id, endpoint) = destination.split_once('#').unwrap_or((destination, ""));
+        let unhealthy = views
+            .iter()
+            .find(|view| *view.id == *id && view.health.state != HealthState::Healthy);
+        let omitted = errors.len().saturating_sub(LISTED_MAX);
+        for (index, (error, failure)) in errors.into_iter().take(LISTED_MAX).enumerate() {
+            let scope = describe_scope(destination, &failure.tenants);
+            // The problem of an unhealthy component has the error, but no endpoint or tenant.
+            if scope.is_empty() && unhealthy.is_some_and(|view| view.health.message.contains(error))
+            {
+                continue;
+            }
+            let mut message = format!("{scope}{error} ({} items queued)", failure.items);
+            if omitted > 0 && index + 1 == LISTED_MAX {
+                message += &format!(", and {omitted} more errors");
+            }
+            let problem = NodeProblem::new(
+                ProblemKind::DestinationFailing,
+                ProblemSeverity::Retrying,
+                &message,
+            );
+            problems.push(
+                problem
+                    .with_component(id)
+                    .with_subject(endpoint)
+                    .with_since(failure.since),
+            );
+        }
+    }
+    problems
 }
 
-/// Lists the queue with the oldest data for each component and signal.
+/// Begins a message with the endpoint and tenants that it concerns, such as `endpoint a, tenant b: `.
+/// It is empty for a component with one endpoint and no tenants.
+pub fn describe_scope(destination: &str, tenants: &[&str]) -> String {
+    let mut names = tenants.to_vec();
+    names.sort_unstable();
+    names.dedup();
+    if names.len() > 1 && names[0].is_empty() {
+        names[0] = "(no tenant)";
+    }
+    let named = match names.as_slice() {
+        [] | [""] => None,
+        [name] => Some(format!("tenant {name}")),
+        all if all.len() <= NAMED_TENANTS_MAX => Some(format!("tenants {}", all.join(", "))),
+        all => Some(format!(
+            "tenants {} and {} more",
+            all[..NAMED_TENANTS_MAX].join(", "),
+            all.len() - NAMED_TENANTS_MAX
+        )),
+    };
+    let endpoint = destination.split_once('#');
+    let endpoint = endpoint.map(|(_, endpoint)| format!("endpoint {endpoint}"));
+    match Vec::from_iter(endpoint.into_iter().chain(named)).as_slice() {
+        [] => String::new(),
+        parts => format!("{}: ", parts.join(", ")),
+    }
+}
+
+/// Lists the queue with the oldest data for each destination and signal.
 fn queues_behind(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
     let mut groups: BTreeMap<(&str, Signal), Vec<_>> = BTreeMap::new();
     for (account, backlog) in backlogs(accounts) {
         if let Some(lag) = backlog.lag.as_deref() {
             groups
-                .entry((component_of(&account.component), account.signal))
+                .entry((&account.component, account.signal))
                 .or_default()
                 .push((account, lag));
         }
     }
-    let problems = groups.into_iter().filter_map(|((id, signal), queues)| {
-        let (account, lag) = queues.iter().max_by_key(|(_, lag)| lag.age)?;
-        let mut message = describe_lag(account, lag);
-        if queues.len() > 1 {
-            message = format!("{message} (the worst of {} queues)", queues.len());
-        }
-        let problem = NodeProblem::new(
-            ProblemKind::QueueBehind,
-            ProblemSeverity::Retrying,
-            &message,
-        );
-        Some(problem.with_component(id).with_subject(signal.as_str()))
-    });
+    let problems = groups
+        .into_iter()
+        .filter_map(|((destination, signal), queues)| {
+            let (account, lag) = queues.iter().max_by_key(|(_, lag)| lag.age)?;
+            let mut message = describe_lag(account, lag);
+            if queues.len() > 1 {
+                message = format!("{message} (the worst of {} queues)", queues.len());
+            }
+            let problem = NodeProblem::new(
+                ProblemKind::QueueBehind,
+                ProblemSeverity::Retrying,
+                &message,
+            );
+            let id = component_of(destination);
+            Some(problem.with_component(id).with_subject(signal.as_str()))
+        });
     problems.collect()
 }
 
-/// Lists one queue for each component and signal. One that is far behind names the setting in that problem.
+/// Lists one queue for each destination and signal. One that is far behind names the setting in that problem.
 fn queues_at_limit(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
     let mut problems = BTreeMap::new();
     for (account, backlog) in backlogs(accounts).filter(|(_, backlog)| backlog.lag.is_none()) {
@@ -131,21 +185,23 @@ fn queues_at_limit(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
             continue;
         };
         let id = component_of(&account.component);
-        problems.entry((id, account.signal)).or_insert_with(|| {
-            let message = format!(
-                "{} are falling behind ({} items queued): {}",
-                describe_data(account),
-                backlog.items,
-                describe_limit(setting)
-            );
-            NodeProblem::new(
-                ProblemKind::QueueAtLimit,
-                ProblemSeverity::Warning,
-                &message,
-            )
-            .with_component(id)
-            .with_subject(account.signal.as_str())
-        });
+        problems
+            .entry((&account.component, account.signal))
+            .or_insert_with(|| {
+                let message = format!(
+                    "{} are falling behind ({} items queued): {}",
+                    describe_data(account),
+                    backlog.items,
+                    describe_limit(setting)
+                );
+                NodeProblem::new(
+                    ProblemKind::QueueAtLimit,
+                    ProblemSeverity::Warning,
+                    &message,
+                )
+                .with_component(id)
+                .with_subject(account.signal.as_str())
+            });
     }
     problems.into_values().collect()
 }
@@ -274,9 +330,10 @@ fn parked_data(accounts: &[LedgerAccount]) -> Vec<NodeProblem> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
     use super::*;
+    use crate::ledger::RetryableFailure;
 
     #[test]
     fn queue_at_its_limit_is_a_warning_that_names_the_setting() {
@@ -344,5 +401,50 @@ mod tests {
         );
         assert_eq!(queues_behind(&accounts[..1])[0].id, problems[0].id);
         assert!(failing_destinations(&[], &accounts).is_empty());
+    }
+
+    #[test]
+    fn each_endpoint_and_tenant_has_its_own_error() {
+        let account = |endpoint: &str, tenant: &str, error: &str| LedgerAccount {
+            component: format!("loki.write.a{endpoint}"),
+            signal: Signal::Logs,
+            tenant: tenant.to_owned(),
+            accepted: 0,
+            delivered: 0,
+            refused: BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            dead_lettered: BTreeMap::new(),
+            backlog: Some(QueueBacklog {
+                items: 2,
+                last_failure: Some(RetryableFailure {
+                    message: error.to_owned(),
+                    since: None,
+                    again: SystemTime::now(),
+                    origin: None,
+                }),
+                ..QueueBacklog::default()
+            }),
+        };
+        let accounts = [
+            account("", "", "HTTP 500"),
+            account("#east", "shop", "HTTP 503"),
+            account("#east", "", "HTTP 503"),
+            account("#west", "bank", "HTTP 429"),
+            account("#west", "shop", "HTTP 502"),
+        ];
+        let problems = failing_destinations(&[], &accounts).into_iter();
+        assert_eq!(
+            Vec::from_iter(problems.map(|problem| problem.message)),
+            [
+                "HTTP 500 (2 items queued)",
+                "endpoint east, tenants (no tenant), shop: HTTP 503 (4 items queued)",
+                "endpoint west, tenant bank: HTTP 429 (2 items queued)",
+                "endpoint west, tenant shop: HTTP 502 (2 items queued)",
+            ]
+        );
+        assert_eq!(
+            describe_scope("a", &["g", "f", "e", "d", "c", "b", "a", "a"]),
+            "tenants a, b, c, d, e and 2 more: "
+        );
     }
 }

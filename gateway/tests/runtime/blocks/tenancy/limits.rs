@@ -67,6 +67,27 @@ async fn tenant_over_its_rate_is_refused_alone_until_the_file_raises_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_refused_tenant_is_shown_with_its_own_error() {
+    let gateway = TenantGateway::start("tenancy { limits { bytes_per_second = \"1B\" } }").await;
+    // Refusals are counted from the first reading on.
+    gateway.gateway.get("/api/v0/status").await.unwrap();
+    let large = test_support::incompressible_text(5000);
+    for headers in [AS_A, AS_B] {
+        assert_accepted(gateway.send(Otlp, &headers, &[("x", &large)]).await);
+        assert_eq!(gateway.send(Loki, &headers, &SMALL).await.0, 429);
+    }
+
+    for tenant in ["a", "b"] {
+        let problem =
+            format!("from tenant {tenant} (reason bytes_per_second); last error: tenant ");
+        for (path, quote) in [("/api/v0/status", "\\\""), ("/", "&quot;")] {
+            let expected = format!("{problem}{quote}{tenant}{quote} is over");
+            gateway.gateway.until(path, &expected).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn series_limit_rejects_only_new_series_and_names_the_label() {
     let gateway =
         TenantGateway::start("tenancy { limits { active_series = 2\nactive_streams = 2 } }").await;

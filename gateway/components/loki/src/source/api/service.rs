@@ -135,7 +135,8 @@ impl PushService {
             .refused(Signal::Logs, &tenant, "malformed", malformed);
         if let Some(fault) = &fault {
             let reason = if refused > 0 { reason } else { "malformed" };
-            self.intake.states().bad_input(reason, fault);
+            self.intake
+                .explain_refusal(Signal::Logs, &tenant, reason, fault);
         }
 
         let loki = LokiPayload::new(streams);

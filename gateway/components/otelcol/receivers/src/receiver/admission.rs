@@ -114,7 +114,8 @@ impl RequestAdmission {
             let message = format!(
                 "{signal} are not accepted: the receiver's output has no consumer of {signal}"
             );
-            self.intake.states().bad_input("no_consumer", &message);
+            self.intake
+                .explain_refusal(signal, &nobody, "no_consumer", &message);
             message
         })
     }
@@ -155,7 +156,8 @@ impl RequestAdmission {
         // again.
         if let Some((items, reason)) = rejected {
             self.intake.refused(signal, &tenant, INVALID, items);
-            self.intake.states().bad_input(INVALID, &reason);
+            self.intake
+                .explain_refusal(signal, &tenant, INVALID, &reason);
             accepted.rejected += items;
             accepted.message.get_or_insert(reason);
         }
