@@ -15,7 +15,7 @@ use super::{findings, tenants::UsagePage};
 use crate::{
     app::App,
     batch::Refusal,
-    cluster::{HandlerGuard, Json, PeerService, RequestMemory},
+    cluster::{ClusterStatus, HandlerGuard, Json, PeerService, RequestMemory},
     trace_tracker::TraceId,
 };
 
@@ -42,6 +42,8 @@ pub(super) enum PeerQuery {
     },
     /// Requests a member's targets and recent data that match a search.
     Missing(String),
+    /// Requests the names of the members that have crashed, as far as a member knows.
+    MissingMembers,
     /// Requests a member's [`ui::OverviewPage`].
     Overview,
     /// Requests a member's [`ui::PipelineNode`]s for a module, or `null` if it has no such module.
@@ -79,7 +81,7 @@ pub(super) struct TenantCounts {
 pub(super) struct PeerResponses<T> {
     /// Responses by member name. A node without a cluster has an empty name.
     pub(super) given: BTreeMap<String, T>,
-    /// Members that did not respond.
+    /// Members that did not respond or have crashed, sorted.
     pub(super) silent: Vec<String>,
 }
 
@@ -94,10 +96,8 @@ pub(super) async fn query_all<T: DeserializeOwned>(
     app: &App,
     query: &PeerQuery,
 ) -> PeerResponses<T> {
-    let cluster_status = app.services().cluster().status();
-    let peers = cluster_status
-        .map(|cluster_status| cluster_status.peers)
-        .unwrap_or_default();
+    let status = app.services().cluster().status().unwrap_or_default();
+    let peers = &status.peers;
     let others = peers.iter().filter(|peer| !peer.is_self);
     let requests = others.map(|peer| async move {
         let response = query_member(app, &peer.name, query).await;
@@ -107,17 +107,34 @@ pub(super) async fn query_all<T: DeserializeOwned>(
     let me = peers.iter().find(|peer| peer.is_self);
     let me = me.map(|peer| peer.name.clone()).unwrap_or_default();
     let own = async { (me, Some(respond_locally(app, query).await)) };
-    let (own, others) = futures::join!(own, join_all(requests));
+    let missing = missing_members(app, &status);
+    let (own, others, mut silent) = futures::join!(own, join_all(requests), missing);
 
     let mut given = BTreeMap::new();
-    let mut silent = Vec::new();
     for (name, text) in others.into_iter().chain([own]) {
         match text.and_then(|text| serde_json::from_str(&text).ok()) {
             Some(response) => drop(given.insert(name, response)),
             None => silent.push(name),
         }
     }
+    silent.sort_unstable();
     PeerResponses { given, silent }
+}
+
+/// Returns the members that have crashed, and have neither returned nor been forgotten. It queries
+/// the others too, because a node that started after a crash does not know of it.
+pub(super) async fn missing_members(app: &App, status: &ClusterStatus) -> Vec<String> {
+    let query = PeerQuery::MissingMembers;
+    let others = status.peers.iter().filter(|peer| !peer.is_self);
+    let requests = Vec::from_iter(others.map(|peer| query_member(app, &peer.name, &query)));
+    let mut missing = status.missing.clone();
+    for text in join_all(requests).await.into_iter().flatten() {
+        missing.extend(serde_json::from_str::<Vec<String>>(&text).unwrap_or_default());
+    }
+    missing.retain(|name| status.peers.iter().all(|peer| peer.name != *name));
+    missing.sort_unstable();
+    missing.dedup();
+    missing
 }
 
 /// Queries the members that a page has selected, and records those that did not respond.
@@ -126,32 +143,32 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
     query: &PeerQuery,
     selection: &mut ui::PageSelection,
 ) -> BTreeMap<String, T> {
-    let cluster_status = app.services().cluster().status();
-    let (peers, missing) = cluster_status
-        .map(|status| (status.peers, status.missing))
-        .unwrap_or_default();
-    selection.members = peers.iter().map(|peer| peer.name.clone()).collect();
-    let Some(peer) = peers
-        .iter()
-        .find(|peer| Some(&peer.name) == selection.node.as_ref())
-    else {
+    let status = app.services().cluster().status().unwrap_or_default();
+    let live = status.peers.iter().map(|peer| peer.name.clone());
+    selection.members = live.chain(status.missing).collect();
+    selection.members.sort_unstable();
+    selection.members.dedup();
+    selection.node = selection
+        .node
+        .take()
+        .filter(|node| selection.members.contains(node));
+    let Some(node) = selection.node.clone() else {
         let PeerResponses { given, silent } = query_all(app, query).await;
-        selection.node = None;
-        selection.unreachable = [silent, missing].concat();
+        selection.unreachable = silent;
         return given;
     };
 
-    let text = if peer.is_self {
-        Some(respond_locally(app, query).await)
-    } else {
-        query_member(app, &peer.name, query).await
+    let text = match status.peers.iter().find(|peer| peer.name == node) {
+        Some(peer) if peer.is_self => Some(respond_locally(app, query).await),
+        Some(_) => query_member(app, &node, query).await,
+        None => None,
     };
     let response = text.and_then(|text| serde_json::from_str(&text).ok());
     if response.is_none() {
-        selection.unreachable.push(peer.name.clone());
+        selection.unreachable.push(node.clone());
     }
     response
-        .map(|response| (peer.name.clone(), response))
+        .map(|response| (node, response))
         .into_iter()
         .collect()
 }
@@ -196,6 +213,10 @@ async fn respond_locally(app: &App, query: &PeerQuery) -> String {
         }
         PeerQuery::Missing(text) => {
             serde_json::to_string(&Box::pin(super::pages::search_node(app, text)).await)
+        }
+        PeerQuery::MissingMembers => {
+            let status = app.services().cluster().status().unwrap_or_default();
+            serde_json::to_string(&status.missing)
         }
         PeerQuery::Overview => serde_json::to_string(&super::pages::overview(app).await),
         PeerQuery::Pipeline(module) => {

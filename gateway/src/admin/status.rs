@@ -40,7 +40,10 @@ pub(super) async fn status(
     let mut status = overview_json(&overview);
     let now = SystemTime::now();
     status["cluster"] = query.cluster.into();
-    status["unreachable"] = selection.unreachable.into();
+    let mut unreachable = [selection.unreachable, overview.selection.unreachable].concat();
+    unreachable.sort_unstable();
+    unreachable.dedup();
+    status["unreachable"] = unreachable.into();
     status["queues"] = queues.iter().map(|row| queue_json(row, now)).collect();
     let views = app.components().await;
     let sources = views.iter().filter_map(|view| {

@@ -602,7 +602,7 @@ fn cluster_page(frame: &PageContext) -> ClusterPage {
             since: None,
         }],
         zone_summary: None,
-        has_missing_members: true,
+        missing: vec![("gateway-4".into(), Some(48 << 20))],
         sought: OwnerQuery {
             query: TRACE.into(),
             trace: Some(trace_owner(frame)),

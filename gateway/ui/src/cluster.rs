@@ -17,8 +17,8 @@ pub struct ClusterPage {
     pub members: Vec<MemberRow>,
     /// The cluster's problems and warnings, worst first.
     pub problems: Vec<HealthProblem>,
-    /// Whether any members became unreachable without leaving.
-    pub has_missing_members: bool,
+    /// The members that became unreachable without leaving, each with its last known backlog in bytes.
+    pub missing: Vec<(String, Option<u64>)>,
     /// How many targets are scraped within their zone, if members have zones.
     pub zone_summary: Option<String>,
     /// The owner lookup.
@@ -88,7 +88,7 @@ impl ClusterPage {
         let total =
             |part: fn(&MemberRow) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
-            p { @if !self.has_missing_members { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
+            p { @if self.missing.is_empty() { "Across all members: " } @else { "Across reachable members: " } (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
             @if let Some(summary) = &self.zone_summary { p { (summary) } }
         };
@@ -100,17 +100,34 @@ impl ClusterPage {
             }
             h2 { "Members" }
             div.scroll {
-                table {
+                table.cards {
                     thead {
                         tr {
                             th { "Node" } th { "State" } th { "Address" } th { "Version" } th { "Configuration" }
                             th.number { "Backlog" } th.number { "Memory" } th.number { "Throughput" }
                         }
                     }
-                    tbody { @for member in &self.members { (member.row(frame)) } }
+                    tbody {
+                        @for member in &self.members { (member.row(frame)) }
+                        @for (name, backlog) in &self.missing { (missing_row(name, *backlog)) }
+                    }
                 }
             }
             (self.sought.draw(frame))
+        }
+    }
+}
+
+fn missing_row(name: &str, backlog: Option<u64>) -> Markup {
+    html! {
+        tr {
+            td.id { (name) }
+            td.nowrap { (DisplayState::Bad.mark()) " unreachable" }
+            td {} td {} td {}
+            td.number data-label="Backlog" {
+                @if let Some(bytes) = backlog { (units::bytes(bytes)) " when last seen" } @else { "unknown" }
+            }
+            td {} td {}
         }
     }
 }
@@ -133,11 +150,11 @@ impl MemberRow {
                 td.id { a href=(overview) { (self.name) } @if self.is_self { " " span.label { "this node" } } }
                 td.nowrap { (state.mark()) " " (word) }
                 td.nowrap { (self.address) @if let Some(zone) = &self.zone { " " span.label title="Zone" { (zone) } } }
-                td { (self.version) }
-                td title=(self.configuration) { (hash) }
-                td.number { (units::bytes(self.owed)) }
-                td.number { (self.memory) " %" }
-                td.number { (units::bytes(self.rate)) "/s" }
+                td data-label="Version" { (self.version) }
+                td data-label="Configuration" title=(self.configuration) { (hash) }
+                td.number data-label="Backlog" { (units::bytes(self.owed)) }
+                td.number data-label="Memory" { (self.memory) " %" }
+                td.number data-label="Throughput" { (units::bytes(self.rate)) "/s" }
             }
         }
     }

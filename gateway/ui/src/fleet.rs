@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use maud::{Markup, html};
 
 use crate::{
-    DisplayState, PageContext,
+    DisplayState, PageContext, Pagination,
     frame::{NavigationTab, nothing},
     units,
 };
@@ -21,10 +21,12 @@ pub struct FleetPage {
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of edges by running revision, regardless of the search.
     pub revisions: Vec<RevisionRow>,
+    /// The position of `revisions` among all of them.
+    pub revision_pages: Pagination,
     /// The edges, worst first.
     pub rows: Vec<EdgeRow>,
-    /// The number of matching edges that are not shown.
-    pub more: usize,
+    /// The position of `rows` among the matching edges.
+    pub pages: Pagination,
     /// Why edges may be missing.
     pub warnings: Vec<String>,
 }
@@ -114,6 +116,7 @@ impl FleetPage {
             }
             @for warning in &self.warnings { p { strong { "Warning: " } (warning) } }
             @if !self.revisions.is_empty() { (self.render_revisions()) }
+            (self.revision_pages.links("revisions", "revision_page", &[("search", self.filter.as_str())]))
             form.search method="get" action=(frame.link("/fleet")) {
                 input type="search" name="search" value=(self.filter)
                     placeholder="Edge, group, version, revision or state" aria-label="Search for edges";
@@ -136,7 +139,7 @@ impl FleetPage {
                     }
                 }
             }
-            @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
+            (self.pages.links("edges", "page", &[("search", self.filter.as_str())]))
         }
     }
 }

@@ -91,10 +91,7 @@ impl NavigationTab {
     /// Whether the tab's pages refresh as a whole by default. The others show query results or
     /// refresh only a part.
     fn is_fresh(self) -> bool {
-        !matches!(
-            self,
-            Self::Queues | Self::Live | Self::Missing | Self::Tenants
-        )
+        !matches!(self, Self::Queues | Self::Live | Self::Missing)
     }
 }
 

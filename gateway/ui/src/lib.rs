@@ -28,6 +28,7 @@ mod manage_queue;
 mod missing;
 mod overview;
 mod owner;
+mod pagination;
 mod pipeline;
 mod queues;
 mod selection;
@@ -58,6 +59,7 @@ pub use missing::{
 };
 pub use overview::{DiskCapacity, HealthProblem, OverviewPage, SignalFlow};
 pub use owner::{OwnerQuery, TenantDataNode, TraceOwner};
+pub use pagination::Pagination;
 pub use pipeline::{PipelineNode, PipelinePage};
 pub use queues::{CompletedAction, ParkedSummary, QueueRow, QueuesPage, RetryableFailure};
 pub use selection::{CostOrder, PageSelection};

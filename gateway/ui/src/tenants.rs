@@ -5,10 +5,20 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use crate::{
-    PageContext,
+    PageContext, Pagination,
     frame::{NavigationTab, nothing},
     units,
 };
+
+/// The headings of a tenant's counts.
+const COUNTS: [&str; 6] = [
+    "Log records",
+    "Samples",
+    "Profiles",
+    "Spans",
+    "Series",
+    "Streams",
+];
 
 /// The data for the Tenants page.
 #[derive(Clone, Debug, Default)]
@@ -17,12 +27,14 @@ pub struct TenantsPage {
     pub filter: String,
     /// The tenants, largest first.
     pub rows: Vec<TenantRow>,
-    /// The number of tenants that are not shown.
-    pub more: usize,
+    /// The position of `rows` among the matching tenants.
+    pub pages: Pagination,
     /// Whether limits are only counted.
     pub only_observes: bool,
     /// The nodes whose usage is missing.
     pub unreachable_nodes: Vec<String>,
+    /// The nodes that only the rates omit.
+    pub nodes_without_rates: Vec<String>,
 }
 
 /// The usage of one tenant.
@@ -32,6 +44,10 @@ pub struct TenantRow {
     pub name: String,
     /// Accepted bytes.
     pub bytes: u64,
+    /// Accepted bytes per second, over the last two minutes.
+    pub bytes_rate: f64,
+    /// Refused items per second, over the last two minutes.
+    pub refused_rate: f64,
     /// Accepted log records, samples, profiles and spans.
     pub items: [u64; 4],
     /// Active metric series.
@@ -60,27 +76,21 @@ pub enum LimitValue {
 impl TenantsPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
-        let numbers = [
-            "Size",
-            "Log records",
-            "Samples",
-            "Profiles",
-            "Spans",
-            "Series",
-            "Streams",
-        ];
-
         let content = html! {
             h1 { "Tenants" }
             p.note {
-                "Totals across restarts, summed over the cluster. Sizes are uncompressed. Series "
+                "Totals across restarts and rates over the last two minutes, summed over "
+                @if self.unreachable_nodes.is_empty() { "the cluster. " } @else { "the nodes that responded. " }
+                "Sizes are uncompressed. Series "
                 "and streams are those active now, and are counted only with a tenancy block. "
                 "Download as " a href=(frame.link("/api/v0/tenants.csv")) { "CSV" }
                 " or " a href=(frame.link("/api/v0/tenants")) { "JSON" } "."
             }
             @if !self.unreachable_nodes.is_empty() {
-                p { strong { "These nodes did not respond, so their usage is missing: " }
-                    (self.unreachable_nodes.join(", ")) }
+                p.error { "These nodes did not respond, so their usage is missing: " (self.unreachable_nodes.join(", ")) }
+            }
+            @if !self.nodes_without_rates.is_empty() {
+                p.error { "The rates omit nodes that run an earlier version: " (self.nodes_without_rates.join(", ")) }
             }
             form.search method="get" action=(frame.link("/tenants")) {
                 input type="search" name="name" value=(self.filter) placeholder="Tenant name"
@@ -91,21 +101,23 @@ impl TenantsPage {
                 (nothing("No matching tenant has sent data."))
             } @else {
                 div.scroll {
-                    table {
+                    table.cards.tenants {
                         thead {
                             tr {
                                 th { "Tenant" }
-                                @for heading in numbers { th.number { (heading) } }
+                                th.number { "Size" }
+                                @for heading in COUNTS { th.number { (heading) } }
                                 th { "Limits" @if self.only_observes { " (not enforced)" } }
                                 th { "Refused items" }
                                 th { "Items over a limit" }
+                                th.number title="Over the last two minutes" { "Rate" }
                             }
                         }
                         tbody { @for row in &self.rows { (row.render()) } }
                     }
                 }
             }
-            @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
+            (self.pages.links("tenants", "page", &[("name", self.filter.as_str())]))
         };
         frame.page(NavigationTab::Tenants, "Tenants", &content)
     }
@@ -120,9 +132,9 @@ impl TenantRow {
         html! {
             tr {
                 td.id { @if self.name.is_empty() { span.opaque { "(no tenant)" } } @else { (self.name) } }
-                td.number { (units::bytes(self.bytes)) }
-                @for count in counts { td.number { (units::whole(count)) } }
-                td {
+                td.number data-label="Size" { (units::bytes(self.bytes)) }
+                @for (heading, count) in COUNTS.into_iter().zip(counts) { td.number data-label=(heading) { (units::whole(count)) } }
+                td data-label="Limits" {
                     @if self.limits.is_empty() { span.opaque { "none" } }
                     @for (name, value) in &self.limits {
                         div {
@@ -134,10 +146,14 @@ impl TenantRow {
                         }
                     }
                 }
-                td { (breakdown(&self.refused)) }
-                td {
+                td data-label="Refused items" { (breakdown(&self.refused)) }
+                td data-label="Items over a limit" {
                     (breakdown(&self.over_limit))
                     @if let Some(label) = &self.growing_label { "Growing label: " code { (label) } }
+                }
+                td.number data-label="Rate" {
+                    (units::bytes(self.bytes_rate.ceil() as u64)) "/s"
+                    @if self.refused_rate > 0.0 { " " div.error { @if self.refused_rate < 0.1 { "< 0.1" } @else { (units::short(self.refused_rate)) } " refused/s" } }
                 }
             }
         }

@@ -17,7 +17,7 @@ use super::{
     JoinListing, OrderStamp, OrderTimeout,
     absence::{AbsenceEvidence, MemberAddress},
     order_timeout::OrderWait,
-    withdrawal::is_withdrawn,
+    withdrawal::{MemberCondition, is_withdrawn},
 };
 
 /// How long a failed member is listed, as a reminder of the data on its disk.
@@ -96,6 +96,8 @@ struct RosterEntry {
     generation: Option<u64>,
     address: Option<MemberAddress>,
     is_in_contact: bool,
+    /// Whether it was last seen shutting down without a decommission.
+    is_stopping: bool,
     absent_since: Option<Instant>,
 }
 
@@ -293,6 +295,11 @@ impl Roster {
         })
     }
 
+    /// The members that have recently shut down without a decommission, as for a restart.
+    pub(super) fn stopped(&self) -> Vec<String> {
+        self.names(|entry| entry.is_stopping && entry.absent_since.is_some())
+    }
+
     pub(super) fn report(&self, view: &View) -> QuorumReport {
         QuorumReport {
             quorum: self
@@ -372,6 +379,8 @@ impl Roster {
                 generation: Some(member.generation),
                 address: Some(self.evidence.locate(member, entry.address)),
                 is_in_contact,
+                is_stopping: role == MemberRole::Left
+                    && !MemberCondition::read(view, &member.name).is_decommissioning,
                 absent_since: None,
             };
         }

@@ -64,6 +64,9 @@ pub struct ClusterStatus {
     pub missing: Vec<String>,
     /// The bytes that each of them had queued at its last report, if this node received one.
     pub missing_pending_bytes: BTreeMap<String, u64>,
+    /// Members that have recently shut down without a decommission. They keep their tenant usage.
+    #[serde(skip)]
+    pub stopped: Vec<String>,
     /// Names used by more than one live member.
     pub conflicts: Vec<String>,
     /// Number of live members above the size limit, which own nothing.
@@ -162,6 +165,7 @@ impl ClusterStatus {
             superseded: view.is_superseded(),
             missing: roster.missing(),
             missing_pending_bytes: events.missing_backlogs(&roster.missing()),
+            stopped: roster.stopped(),
             conflicts: view.conflicts().to_vec(),
             left_out: view.left_out(),
             configurations: view

@@ -137,9 +137,11 @@ impl TenantRegistry {
     pub(super) fn evict(&self) {
         let policy = self.0.policy.load_full();
         let now = self.now();
+        let uptime = self.uptime_seconds();
         let mut states = self.states();
         for (_, state) in &states {
             let mut state = state.lock();
+            state.recent.expire(uptime);
             let is_idle = now >= state.last_seen + IDLE_SECONDS;
             let series = state
                 .limiter

@@ -14,10 +14,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::{
-    BudgetGossip, SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantUsage,
+    BudgetGossip, SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantRates, TenantUsage,
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
-    series::SeriesCapacity, series_keys, series_moves::SeriesMoves, usage::increase_count,
-    usage_handoff::InheritedUsage,
+    recent_usage::RecentUsage, series::SeriesCapacity, series_keys, series_moves::SeriesMoves,
+    usage::increase_count, usage_handoff::InheritedUsage,
 };
 use crate::batch::{Batch, Refusal, Signal, Tenant, TenantLabels, TenantWeights};
 
@@ -71,6 +71,7 @@ pub(super) struct RegistryState {
 #[derive(Debug, Default)]
 pub(super) struct TenantState {
     pub(super) usage: TenantUsage,
+    pub(super) recent: RecentUsage,
     /// Absent without a policy, and while the tenant is idle.
     pub(super) limiter: Option<Box<TenantLimiter>>,
     /// The time of the last request under a policy, on the registry's clock.
@@ -297,14 +298,14 @@ impl TenantRegistry {
 
     /// Counts data that is durable.
     pub fn count_accepted(&self, tenant: &Tenant, signal: Signal, accepted: SignalUsage) {
-        self.count(tenant, accepted.bytes, |usage| {
+        self.count(tenant, accepted.bytes, (accepted.bytes, 0), |usage| {
             usage.accept(signal, accepted)
         });
     }
 
     /// Counts refused items.
     pub fn count_refused(&self, tenant: &Tenant, reason: &str, items: u64) {
-        self.count(tenant, items, |usage| {
+        self.count(tenant, items, (0, items), |usage| {
             increase_count(&mut usage.refused, reason, items)
         });
     }
@@ -320,6 +321,16 @@ impl TenantRegistry {
         usage
     }
 
+    /// This node's rates over the last two minutes, for the tenants that had usage in that time.
+    pub fn recent_rates(&self) -> BTreeMap<String, TenantRates> {
+        let uptime = self.uptime_seconds();
+        let active = self.states().into_iter().filter_map(|(tenant, state)| {
+            let rates = state.lock().recent.rates(uptime);
+            (rates != TenantRates::default()).then(|| (tenant.to_string(), rates))
+        });
+        active.collect()
+    }
+
     /// Counts items over a limit, and returns the refusal if limits are enforced.
     pub(super) fn over_limit(
         &self,
@@ -328,7 +339,7 @@ impl TenantRegistry {
         refusal: Refusal,
         items: u64,
     ) -> Result<(), Refusal> {
-        self.count(tenant, items, |usage| {
+        self.count(tenant, items, (0, 0), |usage| {
             increase_count(&mut usage.over_limit, refusal.reason, items);
         });
         if policy.only_observes {
@@ -368,24 +379,42 @@ impl TenantRegistry {
     }
 
     /// Counts new usage. `volume` ranks the tenant for a label.
-    fn count(&self, tenant: &Tenant, volume: u64, change: impl Fn(&mut TenantUsage)) {
+    fn count(
+        &self,
+        tenant: &Tenant,
+        volume: u64,
+        (accepted_bytes, refused_items): (u64, u64),
+        change: impl Fn(&mut TenantUsage),
+    ) {
         if self.0.labels.record(tenant, volume.max(1)).as_str() == OTHER {
             change(&mut self.0.unlabelled.lock());
         }
-        self.update_usage(tenant, change);
+        let uptime = self.uptime_seconds();
+        self.update_state(tenant, |state| {
+            change(&mut state.usage);
+            state.recent.add(uptime, accepted_bytes, refused_items);
+        });
     }
 
     pub(super) fn update_usage(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantUsage)) {
+        self.update_state(tenant, |state| change(&mut state.usage));
+    }
+
+    fn update_state(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantState)) {
         let state = self.state(tenant);
         let mut state = state.lock();
-        change(&mut state.usage);
+        change(&mut state);
         state.is_changed = true;
         self.0.is_dirty.store(true, Ordering::Relaxed);
     }
 
     /// The registry's clock, in seconds.
     pub(super) fn now(&self) -> u64 {
-        CLOCK_START_SECONDS + self.0.started.elapsed().as_secs()
+        CLOCK_START_SECONDS + self.uptime_seconds()
+    }
+
+    pub(super) fn uptime_seconds(&self) -> u64 {
+        self.0.started.elapsed().as_secs()
     }
 
     /// A copy of the table, so that visiting all tenants does not block new ones.

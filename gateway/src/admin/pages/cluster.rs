@@ -30,7 +30,10 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
 }
 
 fn cluster_page(app: &App, cluster_status: ClusterStatus) -> ClusterPage {
+    let backlogs = &cluster_status.missing_pending_bytes;
+    let with_backlog = |name: &String| (name.clone(), backlogs.get(name).copied());
     ClusterPage {
+        missing: cluster_status.missing.iter().map(with_backlog).collect(),
         problems: app
             .cluster_problems(&cluster_status)
             .into_iter()
@@ -39,7 +42,6 @@ fn cluster_page(app: &App, cluster_status: ClusterStatus) -> ClusterPage {
         name: cluster_status.cluster,
         members: cluster_status.peers.into_iter().map(member_row).collect(),
         zone_summary: cluster_status.zones.and_then(|zones| zones.summary),
-        has_missing_members: !cluster_status.missing.is_empty(),
         sought: OwnerQuery::default(),
     }
 }

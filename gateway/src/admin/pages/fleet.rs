@@ -5,18 +5,20 @@ use std::time::Duration;
 use axum::{extract::Query, response::Response};
 use config::fleet::EdgeStatus;
 use serde::Deserialize;
-use ui::{DisplayState, EdgeRow, FleetPage, RevisionRow};
+use ui::{DisplayState, EdgeRow, FleetPage, Pagination, RevisionRow};
 
 use super::PageRequest;
 use crate::admin::fleet;
 
-/// Maximum number of rows.
+/// Maximum number of rows on a page.
 const ROWS_MAX: usize = 200;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct EdgeFilter {
     #[serde(default)]
     search: String,
+    page: Option<usize>,
+    revision_page: Option<usize>,
 }
 
 pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>) -> Response {
@@ -44,7 +46,8 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>)
         );
         edges.extend(listing.edges);
     }
-    page.revisions.truncate(ROWS_MAX);
+    page.revision_pages = Pagination::new(filter.revision_page, ROWS_MAX, page.revisions.len());
+    page.revisions = page.revision_pages.select(page.revisions).collect();
     for edge in &edges {
         *page.counts.entry(edge.state()).or_default() += 1;
     }
@@ -64,8 +67,8 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>)
             .any(|field| field.to_lowercase().contains(&wanted))
     });
     edges.sort_by_cached_key(EdgeStatus::display_order);
-    page.more = edges.len().saturating_sub(ROWS_MAX);
-    page.rows = edges.into_iter().take(ROWS_MAX).map(to_row).collect();
+    page.pages = Pagination::new(filter.page, ROWS_MAX, edges.len());
+    page.rows = page.pages.select(edges).map(to_row).collect();
     request.respond(page.render(&request.frame))
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{LimitValue, TenantRow, TenantsPage};
+use ui::{LimitValue, Pagination, TenantRow, TenantsPage};
 
 use super::PageRequest;
 use crate::{
@@ -13,13 +13,14 @@ use crate::{
     tenancy::{RateUnit, TenantLimits},
 };
 
-/// Maximum number of rows.
+/// Maximum number of rows on a page.
 const ROWS_MAX: usize = 200;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct TenantFilter {
     #[serde(default)]
     name: String,
+    page: Option<usize>,
 }
 
 pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter>) -> Response {
@@ -28,34 +29,35 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     let mut tenants: Vec<_> = usage.tenants.into_iter().collect();
     tenants.retain(|(name, _)| name.to_lowercase().contains(&wanted));
     tenants.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
-    let more = tenants.len().saturating_sub(ROWS_MAX);
+    let pages = Pagination::new(filter.page, ROWS_MAX, tenants.len());
 
     let registry = request.app.services().tenants();
-    let rows = tenants
-        .into_iter()
-        .take(ROWS_MAX)
-        .map(|(name, usage)| TenantRow {
-            limits: Tenant::new(&name)
-                .map(|tenant| list_limits(&registry.limits(&tenant)))
-                .unwrap_or_default(),
-            name,
-            bytes: usage.bytes(),
-            items: usage
-                .by_signal()
-                .map(|(_, signal_usage)| signal_usage.items),
-            active_series: usage.active_series,
-            active_streams: usage.active_streams,
-            refused: usage.refused,
-            over_limit: usage.over_limit,
-            growing_label: usage.growing_label,
-        });
+    let rates = usage.rates;
+    let rows = pages.select(tenants).map(|(name, usage)| TenantRow {
+        bytes_rate: rates.get(&name).map_or(0.0, |rates| rates.bytes),
+        refused_rate: rates.get(&name).map_or(0.0, |rates| rates.refused_items),
+        limits: Tenant::new(&name)
+            .map(|tenant| list_limits(&registry.limits(&tenant)))
+            .unwrap_or_default(),
+        name,
+        bytes: usage.bytes(),
+        items: usage
+            .by_signal()
+            .map(|(_, signal_usage)| signal_usage.items),
+        active_series: usage.active_series,
+        active_streams: usage.active_streams,
+        refused: usage.refused,
+        over_limit: usage.over_limit,
+        growing_label: usage.growing_label,
+    });
 
     let page = TenantsPage {
         filter: filter.name,
         rows: rows.collect(),
-        more,
+        pages,
         only_observes: registry.only_observes(),
         unreachable_nodes: usage.unreachable_nodes,
+        nodes_without_rates: usage.nodes_without_rates,
     };
     request.respond(page.render(&request.frame))
 }

@@ -22,7 +22,7 @@ pub(in crate::cluster) struct MemberCondition {
     pub(super) pending_discoveries: usize,
     /// The number of targets that its clustered components know of.
     pub(super) targets: u64,
-    pub(super) is_decommissioning: bool,
+    pub(in crate::cluster) is_decommissioning: bool,
 }
 
 /// Why a member cannot serve its keys.
