@@ -3,13 +3,22 @@
 
 const REFRESH = 5000;
 
-// Hides the table rows that do not contain all search terms.
+// How long after the user's last input a selection or a focused field delays the refresh.
+const HOLD = 15000;
+
+// The age from which a page says that it is out of date, and the time after which a refresh is retried.
+const STALE = 14000;
+const REFRESH_TIMEOUT = 20000;
+
+const STATES = ["healthy", "unknown", "paused", "retrying", "unhealthy"];
+
+// Hides the table rows that do not match all search terms. The server has applied a submitted search.
 function filter(input) {
-  const words = input.value.toLowerCase().split(/\s+/).filter(Boolean);
-  if (words.length) document.querySelector(input.dataset.filter)?.closest("details")?.setAttribute("open", "");
+  const words = input.value === input.defaultValue ? [] : input.value.toLowerCase().split(/\s+/).filter(Boolean);
+  if (input.value) document.querySelector(input.dataset.filter)?.closest("details")?.setAttribute("open", "");
   for (const row of document.querySelectorAll(input.dataset.filter + " tbody tr")) {
-    const text = row.textContent.toLowerCase();
-    row.hidden = !words.every((word) => text.includes(word));
+    const text = row.textContent.toLowerCase(), { state } = row.dataset;
+    row.hidden = !words.every((word) => state && STATES.includes(word) ? word === state : text.includes(word));
   }
 }
 
@@ -28,41 +37,98 @@ function markScrollable() {
 addEventListener("resize", markScrollable);
 markScrollable();
 
+const FIELDS = "input, textarea, select";
+const hasSelection = () => getSelection()?.isCollapsed === false;
+let lastInput = 0, updated = Date.now(), isLoading = false;
+
+for (const type of ["pointerdown", "pointerup", "keydown", "input"]) {
+  document.addEventListener(type, () => lastInput = Date.now());
+}
+document.addEventListener("selectionchange", () => {
+  if (hasSelection()) lastInput = Date.now();
+});
+
 // Whether a refresh would interrupt the user.
 function isBusy(box) {
-  const selected = getSelection();
-  const isTyped = (input) => input.value !== input.defaultValue;
-  return document.hidden || box.contains(document.activeElement) && document.activeElement !== box
-    || box.querySelector("details[open]") || [...box.querySelectorAll("input, textarea")].some(isTyped)
-    || selected && !selected.isCollapsed;
+  const isSelecting = hasSelection() && getSelection().getRangeAt(0).intersectsNode(box);
+  const isTyping = box.contains(document.activeElement) && document.activeElement.matches(FIELDS);
+  return (isSelecting || isTyping) && Date.now() - lastInput < HOLD;
 }
 
-// Replaces the page's refreshable section with its current content.
+// Returns the elements that can have a state, by keys that survive a refresh.
+function statefulElements(box) {
+  const elements = new Map(), counts = new Map();
+  for (const element of box.querySelectorAll(`a, button, details, summary, .graph, .scroll, ${FIELDS}`)) {
+    const kind = JSON.stringify([
+      element.tagName, element.id, element.getAttribute("name"), element.getAttribute("href"),
+      element.form?.getAttribute("action"), element.closest("details")?.id,
+    ]);
+    counts.set(kind, (counts.get(kind) ?? 0) + 1);
+    elements.set(kind + counts.get(kind), element);
+  }
+  return elements;
+}
+
+// Replaces a section's content, and keeps the expanded lists, typed values, scroll positions and focus.
+function replaceContent(box, fresh) {
+  const states = [...statefulElements(box)].map(([key, element]) => ({
+    key, isOpen: element.open, left: element.scrollLeft, top: element.scrollTop,
+    typed: element.matches(FIELDS) && element.value !== element.defaultValue ? element.value : null,
+    hasFocus: element === document.activeElement,
+  }));
+  box.replaceChildren(...fresh.childNodes);
+  const elements = statefulElements(box), kept = states.filter(({ key }) => elements.has(key));
+  for (const { key, isOpen, typed } of kept) {
+    if (isOpen) elements.get(key).open = true;
+    if (typed !== null) elements.get(key).value = typed;
+  }
+  document.querySelectorAll("[data-filter]").forEach(filter);
+  markScrollable();
+  for (const { key, left, top, hasFocus } of kept) {
+    if (left || top) elements.get(key).scrollTo(left, top);
+    if (hasFocus) elements.get(key).focus({ preventScroll: true });
+  }
+}
+
+const staleNotice = document.createElement("p");
+staleNotice.className = "stale";
+staleNotice.setAttribute("role", "status");
+
+function showStale(reason) {
+  const text = `Out of date: this page was last updated at ${new Date(updated).toLocaleTimeString()}. ${reason}`;
+  if (staleNotice.textContent !== text) staleNotice.textContent = text;
+  if (!staleNotice.isConnected) document.body.append(staleNotice);
+}
+
+// Replaces the page's refreshable section with its current content, or shows why it cannot.
 async function refresh() {
   const box = document.querySelector("[data-fresh]");
-  if (box && !isBusy(box)) {
-    try {
-      const response = await fetch(box.dataset.fresh || location.href, { headers: { Accept: "text/html" } });
-      const page = new DOMParser().parseFromString(await response.text(), "text/html");
-      const fresh = page.getElementById(box.id);
-      if (response.ok && fresh && !isBusy(box)) {
-        const places = [...box.querySelectorAll(".graph, .scroll")].map((one) => [one.scrollLeft, one.scrollTop]);
-        box.replaceChildren(...fresh.childNodes);
-        box.querySelectorAll(".graph, .scroll").forEach((one, number) => {
-          if (places[number]) [one.scrollLeft, one.scrollTop] = places[number];
-        });
-        document.querySelectorAll("[data-filter]").forEach(filter);
-        markScrollable();
-      }
-      document.body.classList.toggle("away", !response.ok);
-    } catch {
-      document.body.classList.add("away");
+  if (!box) return;
+  if (Date.now() - updated > STALE && !staleNotice.isConnected) showStale("Waiting for the node.");
+  if (document.hidden || isLoading) return;
+  isLoading = true;
+  try {
+    const options = { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(REFRESH_TIMEOUT) };
+    const response = await fetch(box.dataset.fresh || location.href, options);
+    const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(box.id);
+    if (!fresh) {
+      showStale(`The node responded with status ${response.status}. Retrying.`);
+    } else if (isBusy(box)) {
+      showStale("Updates are paused while you select or type, and resume shortly.");
+    } else {
+      replaceContent(box, fresh);
+      updated = Date.now();
+      staleNotice.remove();
     }
+  } catch {
+    showStale("The node is not responding. Retrying.");
+  } finally {
+    isLoading = false;
   }
-  setTimeout(refresh, REFRESH);
 }
 
-setTimeout(refresh, REFRESH);
+setInterval(refresh, REFRESH);
+document.addEventListener("visibilitychange", refresh);
 
 // Batches kept in the live view. They arrive as a stream of lines, each a JSON string with an HTML fragment.
 const BATCHES_MAX = 100;

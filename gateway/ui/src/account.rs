@@ -91,7 +91,7 @@ fn sum_items(items: &[(String, u64)]) -> u64 {
 pub(crate) fn table(frame: &PageContext, accounts: &[DestinationAccount]) -> Markup {
     html! {
         div.scroll {
-            table.accounts {
+            table.accounts.cards {
                 thead {
                     tr {
                         th { "Destination" }
@@ -114,26 +114,26 @@ pub(crate) fn table(frame: &PageContext, accounts: &[DestinationAccount]) -> Mar
 
 fn render_row(frame: &PageContext, account: &DestinationAccount) -> Markup {
     let id = account.destination.split('#').next().unwrap_or_default();
-    let number = |items: u64, class: &str| {
-        html! { td.number.(class).zero[items == 0] title=(units::whole(items)) { (units::short(items as f64)) } }
+    let number = |label: &str, items: u64, class: &str| {
+        html! { td.number.(class).zero[items == 0] data-label=(label) title=(units::whole(items)) { (units::short(items as f64)) } }
     };
-    let reasons = |class: &str, items: &[(String, u64)]| {
+    let reasons = |label: &str, class: &str, items: &[(String, u64)]| {
         let named = items
             .iter()
             .map(|(reason, items)| format!("{reason}: {}", units::whole(*items)));
         let all = sum_items(items);
         let named = named.collect::<Vec<_>>().join("\n");
-        html! { td.number.(class).zero[all == 0] title=(named) { (units::short(all as f64)) } }
+        html! { td.number.(class).zero[all == 0] data-label=(label) title=(named) { (units::short(all as f64)) } }
     };
     html! {
         tr {
             td { a.id href=(frame.component(id)) { (name(&account.destination)) } (account.bar()) }
             td { (account.signal) }
-            (number(account.accepted, ""))
-            (number(account.delivered, ""))
-            (number(account.queued, "queued"))
-            (reasons("refused", &account.dead_lettered))
-            (reasons("lost", &account.dropped))
+            (number("Accepted", account.accepted, ""))
+            (number("Delivered", account.delivered, ""))
+            (number("Queued", account.queued, "queued"))
+            (reasons("Dead-lettered", "refused", &account.dead_lettered))
+            (reasons("Dropped", "lost", &account.dropped))
             td {
                 // No green mark: the totals also add up while a destination is down.
                 @if account.balances() { "balanced" }

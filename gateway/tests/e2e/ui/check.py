@@ -36,6 +36,7 @@ PAGES = {
     "destination": "/component/prometheus.remote_write.mimir",
     "reference": "/reference/prometheus.relabel",
     "queues": "/queues",
+    "manage": "/queues/manage?component=otelcol.exporter.otlphttp.loki&signal=logs&tenant=",
     "choice": "/live",
     "live": "/live/otelcol.receiver.otlp.apps",
     "targets": "/live/discovery.relabel.shop",
@@ -310,6 +311,37 @@ def explain(page: Page, origin: str, see: Callable[[str], None]) -> None:
     see("dead-letter")
 
 
+def refresh(page: Page, origin: str, see: Callable[[str], None]) -> None:
+    """Checks that a page refreshes after a tap, and that it says so while it does not."""
+    mark = "document.querySelector('h1').dataset.old = 'yes'"
+    is_fresh = "!document.querySelector('h1').dataset.old && !document.querySelector('.stale')"
+
+    def until_stale(reason: str) -> None:
+        page.until(f"document.querySelector('.stale')?.textContent.includes({json.dumps(reason)})")
+
+    page.open(origin + "/")
+    page.run(f"{mark}; document.querySelector('.accounts a').focus()")
+    page.until(is_fresh)
+    page.run("document.activeElement.matches('.accounts a')") or sys.exit("a refresh lost the focus")
+
+    page.run(f"{mark}; getSelection().selectAllChildren(document.querySelector('h1'))")
+    until_stale("paused")
+    see("stale")
+    page.poll(is_fresh, PATIENCE) or sys.exit("a selection stops the refresh indefinitely")
+
+    page.run(f"{mark}; window.realFetch = fetch; window.fetch = () => Promise.reject(new Error()); 0")
+    until_stale("not responding")
+    page.run("window.fetch = window.realFetch; 0")
+    page.until(is_fresh)
+
+    page.open(origin + "/graph")
+    type_into(page, "[name=q]", "healthy")
+    page.run(mark)
+    page.poll(is_fresh, PATIENCE) or sys.exit("a search stops the refresh indefinitely")
+    states = page.run("[...document.querySelectorAll('#components tbody tr:not([hidden])')].map((row) => row.dataset.state)")
+    set(states) == {"healthy"} or sys.exit(f"a search for healthy components finds {states}")
+
+
 def use(page, origin, otlp, profiles, see):
     """Tests the interactive features."""
     page.open(origin + "/graph")
@@ -318,6 +350,7 @@ def use(page, origin, otlp, profiles, see):
              "q.dispatchEvent(new Event('input', { bubbles: true })); })()")
     rows = "[...document.querySelectorAll('#components tbody tr')].filter((row) => !row.hidden).length"
     page.until(f"{rows} === 1")
+    refresh(page, origin, see)
     watch(page, origin, otlp, profiles, see)
     attempt(page, origin, see)
     pause(page, origin, see)
@@ -369,6 +402,9 @@ def main(corten, chromium, axe, pictures):
                     # On a phone, innerWidth grows to fit the content.
                     if page.run(f"document.documentElement.scrollWidth > {width}"):
                         faults.append(f"{name} is wider than a screen of {width}")
+                    cells = "[...document.querySelectorAll('.accounts td, .tenants td')]"
+                    if page.run(f"{cells}.some((cell) => cell.getBoundingClientRect().right > {width})"):
+                        faults.append(f"{name} has figures outside a screen of {width}")
                     audit(page, f"{name}, {kind}", axe, faults)
                     if pictures:
                         page.picture(f"{pictures}/{name}-{kind}.png")
