@@ -38,6 +38,7 @@ use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
 use crate::index::pool::Pool;
 use crate::index::state::QueueState;
+use crate::log::forecast::FullQueue;
 use crate::options::QueueLimits;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::load::LoadedMetadata;
@@ -78,6 +79,8 @@ pub(crate) struct WalIndex {
     pub(crate) expendable: BTreeSet<u32>,
     /// The age at which their records are dropped.
     pub(crate) expendable_age: Option<Duration>,
+    /// The queues that a commit did not fit.
+    pub(crate) full_queues: BTreeMap<u32, FullQueue>,
     pub(crate) counters: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,

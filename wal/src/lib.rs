@@ -45,6 +45,7 @@ pub use index::ledger::{Outcome, REASON_BYTES_MAX, REASONS_MAX};
 pub use index::pool::Pool;
 pub use lockstep::{enable_lockstep, spawn_blocking};
 pub use log::counter::PersistentCounter;
+pub use log::forecast::SpaceForecast;
 pub use log::metrics::Latency;
 pub use log::queue::{Position, Queue, QueueSet};
 pub use log::reader::{Entry, Reader};

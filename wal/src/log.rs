@@ -8,6 +8,7 @@ pub(crate) mod eviction;
 mod expendable;
 pub(crate) mod fair_share;
 pub(crate) mod fetch;
+pub(crate) mod forecast;
 pub(crate) mod group;
 pub(crate) mod linger;
 pub(crate) mod manage;

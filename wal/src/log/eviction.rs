@@ -17,6 +17,7 @@ use crate::index::state::QueueState;
 use crate::log::expendable::EvictionScope;
 use crate::log::fair_share::is_short_of_space;
 use crate::log::fetch;
+use crate::log::forecast::SpaceLimit;
 use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
 use crate::log::writer::WalWriter;
 use crate::options::{Policy, QueueLimits};
@@ -128,7 +129,9 @@ impl WalWriter {
                 CommitRefusal::Final(error) => return Err(error),
                 CommitRefusal::Removed { id } => return Err(submission.removed(id)),
                 CommitRefusal::Queue { id, over: excess } => {
-                    self.evict_for_limits(id, excess, submission.may_evict())?
+                    let evicted = self.evict_for_limits(id, excess, submission.may_evict());
+                    self.shared.index().mark_full(id, SpaceLimit::Queue);
+                    evicted?;
                 }
                 CommitRefusal::Log { over: excess } => {
                     self.evict_for_budget(excess, group, submission.can_retry())?;
@@ -242,7 +245,10 @@ impl WalWriter {
 
         let mut plan = EvictionPlan::for_wal(bytes);
         plan.amount.bytes = bytes.max(DROP_BYTES.min(held_bytes / DROP_PART));
-        if submission.may_evict() && victims.into_iter().any(|id| self.drop_oldest(id, plan)) {
+        let has_evicted =
+            submission.may_evict() && victims.into_iter().any(|id| self.drop_oldest(id, plan));
+        self.shared.index().mark_full(id, SpaceLimit::Share);
+        if has_evicted {
             Ok(())
         } else {
             Err(CommitError::LogFull)

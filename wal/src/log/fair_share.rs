@@ -96,6 +96,34 @@ impl UsageByPool {
         }
     }
 
+    /// The seconds until [`WalIndex::fits_share`] fails for a queue that holds `held` bytes.
+    /// `rates` has the growth per second of the free space, of the pool and of the queue.
+    pub(super) fn seconds_until_share(
+        &self,
+        queue: &QueueState,
+        pool: &Pool,
+        free: u64,
+        held: u64,
+        rates: [f64; 3],
+    ) -> f64 {
+        let usage = self.get(pool);
+        let allowed = |free: f64, held: f64, headroom: f64| free - (free + held) * headroom;
+        let margins = |[free, pool_held, held]: [f64; 3]| {
+            let pool_free = allowed(free, pool_held, self.headroom_of(pool));
+            [
+                allowed(pool_free, held, queue_headroom(usage, queue)),
+                allowed(free, pool_held, QUEUE_HEADROOM_MIN),
+                free / (SMALL_QUEUES_DIVISOR * (self.busy_queues + 1)) as f64 - held,
+            ]
+        };
+
+        // The margins are linear, so the same function gives their rates.
+        let now = margins([free, usage.held_bytes, held].map(|bytes| bytes as f64));
+        let change = margins(rates);
+        let until = |margin: usize| now[margin].max(0.0) / -change[margin];
+        until(0).min(until(1)).max(until(2))
+    }
+
     pub(crate) fn add(&mut self, pool: &Pool, counts: Counts) {
         if let Some(usage) = self.pools.get_mut(pool) {
             usage.held_bytes += counts.bytes;
@@ -113,6 +141,11 @@ fn headroom(competitors: u64) -> f64 {
 /// The headroom that lets a queue hold `weight` times as much at the same free space.
 fn weight_headroom(headroom: f64, weight: u32) -> f64 {
     headroom / (headroom + f64::from(weight) * (1.0 - headroom))
+}
+
+/// The fraction of its pool's space that a queue must leave to the other queues.
+fn queue_headroom(pool: PoolUsage, queue: &QueueState) -> f64 {
+    weight_headroom(headroom(pool.queues), queue.weight).max(QUEUE_HEADROOM_MIN)
 }
 
 /// The bytes that a holder of `held` bytes may add while `free` bytes are free.
@@ -191,9 +224,7 @@ impl WalIndex {
         }
 
         let pool_free = allowed_bytes(free, pool_usage.held_bytes, usage.headroom_of(pool));
-        let queue_headroom =
-            weight_headroom(headroom(pool_usage.queues), queue.weight).max(QUEUE_HEADROOM_MIN);
-        bytes <= allowed_bytes(pool_free, held, queue_headroom)
+        bytes <= allowed_bytes(pool_free, held, queue_headroom(pool_usage, queue))
             && bytes <= allowed_bytes(free, pool_usage.held_bytes, QUEUE_HEADROOM_MIN)
     }
 

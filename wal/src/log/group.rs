@@ -405,6 +405,7 @@ impl WalIndex {
 
     /// Makes a durable group visible to readers, and returns those to wake.
     pub(crate) fn publish(&mut self, group: &CommitGroup, options: &Options) -> Vec<Arc<Notify>> {
+        self.unmark_admitting(group);
         for (id, added) in &group.added {
             let Some(queue) = self.queues.get(id) else {
                 continue;

@@ -13,6 +13,7 @@
 use crate::error::CommitError;
 use crate::index::WalIndex;
 use crate::index::pool::Pool;
+use crate::log::forecast::SpaceLimit;
 use crate::log::group::{CommitGroup, CommitSubmission};
 use crate::log::queue::{AdmissionMode, Queue};
 use crate::log::writer::WalWriter;
@@ -65,11 +66,14 @@ impl WalWriter {
 
             if self.replace_expendable(queue.id, submission, space, group) {
                 replacement.uses_expendable = true;
-            } else if submission.may_evict() && self.replace_oldest(queue.id, bytes, group) {
-                replacement.uses_oldest = true;
-            } else {
+                continue;
+            }
+            let has_evicted = submission.may_evict() && self.replace_oldest(queue.id, bytes, group);
+            self.shared.index().mark_full(queue.id, SpaceLimit::Share);
+            if !has_evicted {
                 return Err(CommitError::LogFull);
             }
+            replacement.uses_oldest = true;
         }
 
         // Only now, so that the retries of a refused commit evict nothing more.

@@ -302,3 +302,76 @@ async fn destination_without_a_queue_keeps_its_share_while_it_is_reserved() {
     drop(share);
     assert_eq!(saturate(&log, &dead).await, 93);
 }
+
+/// The commits until the share of the first queue is used up, if each adds a record to every queue.
+fn forecast_commits(log: &Wal, queues: &[&Queue], record_bytes: u64) -> f64 {
+    let growth = queues.iter();
+    let growth = growth.map(|queue| (queue.name().to_owned(), record_bytes as f64));
+    log.forecast(&growth.collect::<Vec<_>>())[0].seconds_until_share
+}
+
+#[tokio::test]
+async fn forecast_predicts_the_first_refusal() {
+    for (names, is_shared) in [
+        (&[("tempo", "a")][..], false),
+        (&[("tempo", "a"), ("tempo", "b")][..], false),
+        (&[("tempo", "a"), ("loki", "a")][..], false),
+        (&[("tempo", "a"), ("archive", "a")][..], true),
+    ] {
+        let (_folder, log) = open();
+        let queues: Vec<_> = names
+            .iter()
+            .map(|(to, name)| tenant(&log, to, name))
+            .collect();
+        let queues: Vec<_> = queues.iter().collect();
+        let commit = || {
+            let sets = queues.chunks(if is_shared { queues.len() } else { 1 });
+            log.commit(
+                sets.zip(0..)
+                    .map(|(set, number)| append(set, number, RECORD))
+                    .collect(),
+            )
+        };
+        commit().await.unwrap();
+        let record_bytes = queues[0].pending_bytes();
+        let predicted = forecast_commits(&log, &queues, record_bytes);
+
+        let mut admitted = 0.0;
+        while commit().await.is_ok() {
+            admitted += 1.0;
+            assert!(forecast_commits(&log, &queues, record_bytes) > 0.0);
+        }
+        assert!(
+            (predicted - admitted).abs() <= 2.0,
+            "{names:?}: {predicted} instead of {admitted}"
+        );
+        // The rate of accepted data falls during refusals.
+        assert_eq!(forecast_commits(&log, &queues, 0), 0.0, "{names:?}");
+
+        drain(queues[0]).await;
+        assert!(forecast_commits(&log, &queues, record_bytes) > 0.0);
+    }
+}
+
+#[tokio::test]
+async fn queue_is_at_its_limit_from_the_first_overflow_until_it_shrinks() {
+    for policy in [Policy::Refuse, Policy::DropOldest] {
+        let (_folder, log) = open();
+        let limits = QueueLimits {
+            bytes: Some(RECORD as u64 * 41 / 2),
+            policy,
+            ..QueueLimits::default()
+        };
+        let queue = pooled(&log, "tempo/a", Pool::Destination("tempo".into()), limits);
+        let is_at_limit = || log.forecast(&[("tempo/a".to_owned(), 0.0)])[0].is_at_limit;
+
+        for offered in 1..=30 {
+            let _ = offer(&log, &queue, RECORD).await;
+            let has_overflowed = queue.pending_records() < offered;
+            assert_eq!(is_at_limit(), has_overflowed, "{policy:?} {offered}");
+        }
+        assert!(is_at_limit());
+        drain(&queue).await;
+        assert!(!is_at_limit());
+    }
+}
