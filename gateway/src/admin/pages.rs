@@ -27,6 +27,7 @@ mod trial;
 mod trial_files;
 mod value;
 
+pub(super) use component::{ComponentParameters, node_component};
 pub(super) use cost::node_cost;
 pub(super) use dead_letter::{LetterQuery, node_dead_letter, node_dead_letters};
 pub(super) use missing::search_node;
@@ -60,7 +61,7 @@ use super::{auth::AccessPolicy, peer_queries, redact};
 use crate::{
     app::{
         App, REMOTE,
-        problems::{describe_lag, describe_pause},
+        problems::{describe_lag, describe_pause, describe_scope},
     },
     cluster::HandlerGuard,
     graph::{HealthState, NodeView},
@@ -295,7 +296,8 @@ impl StallReason {
         let failure = backlog.last_failure.as_ref()?;
         Some(Self {
             state: ui::DisplayState::Waiting,
-            message: redact::text(&failure.message).into_owned(),
+            message: describe_scope(&account.component, &[account.tenant.as_str()])
+                + &*redact::text(&failure.message),
             since: failure.since,
         })
     }

@@ -23,6 +23,8 @@ use crate::{
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerQuery {
+    /// Requests a member's [`ui::ComponentDetails`] for an ID, or `null` if it has no such component.
+    Component(String, super::pages::ComponentParameters),
     /// Requests a member's largest sources of data in the last `seconds`.
     Cost {
         seconds: u64,
@@ -187,6 +189,9 @@ pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> 
 /// Returns this node's response as JSON.
 async fn respond_locally(app: &App, query: &PeerQuery) -> String {
     let response = match query {
+        PeerQuery::Component(id, parameters) => serde_json::to_string(
+            &Box::pin(super::pages::node_component(app, id, parameters)).await,
+        ),
         PeerQuery::Cost {
             seconds,
             order,

@@ -73,6 +73,7 @@ fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
         "bytesPerSecond": queue.bytes_rate,
         "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
         "paused": queue.paused.is_some(),
+        "pausedOn": queue.paused_on,
         "setback": failure,
         "behind": queue.behind.is_some(),
         "waitingFor": queue.waiting_for,

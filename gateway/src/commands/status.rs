@@ -212,23 +212,6 @@ fn destinations_table(status: &Value, columns: usize) -> String {
 fn queues_table(status: &Value, columns: usize) -> String {
     let rows = json_array(&status["queues"]).map(|queue| {
         let rate = |name: &str| queue[name].as_f64().unwrap_or_default();
-        let failure = &queue["setback"];
-        let state = if queue["noConsumer"] == true {
-            "no consumer".to_owned()
-        } else if queue["paused"] == true {
-            "paused".to_owned()
-        } else if queue["behind"] == true {
-            "behind".to_owned()
-        } else if failure.is_object() {
-            format!("retrying in {} s", json_number(&failure["retryInSeconds"]))
-        } else if queue["waitingFor"][0].is_string() {
-            let members = Vec::from_iter(json_array(&queue["waitingFor"]).map(json_string));
-            format!("waiting for {}", members.join(", "))
-        } else if let parked @ 1.. = json_number(&queue["parkedItems"]) {
-            format!("{} parked", units::short(parked as f64))
-        } else {
-            "delivering".to_owned()
-        };
         [
             json_string(&queue["destination"]),
             json_string(&queue["signal"]),
@@ -239,13 +222,47 @@ fn queues_table(status: &Value, columns: usize) -> String {
             queue["oldestSeconds"]
                 .as_u64()
                 .map_or_else(|| "-".to_owned(), format_age),
-            state,
+            queue_state(queue),
         ]
     });
     let header = [
         "QUEUE", "SIGNAL", "ITEMS/S", "BYTES/S", "ITEMS", "SIZE", "OLDEST", "STATE",
     ];
     format_table(header, rows.collect(), columns)
+}
+
+/// Names every state that stops a queue, because the members in a sum can differ.
+fn queue_state(queue: &Value) -> String {
+    let names = |field: &str| Vec::from_iter(json_array(&queue[field]).map(json_string)).join(", ");
+    let failure = &queue["setback"];
+    let mut states = Vec::new();
+    if queue["noConsumer"] == true {
+        states.push("no consumer".to_owned());
+    }
+    if queue["behind"] == true {
+        states.push("behind".to_owned());
+    }
+    if failure.is_object() {
+        states.push(format!(
+            "retrying in {} s",
+            json_number(&failure["retryInSeconds"])
+        ));
+    }
+    if queue["pausedOn"][0].is_string() {
+        states.push(format!("paused on {}", names("pausedOn")));
+    } else if queue["paused"] == true {
+        states.push("paused".to_owned());
+    }
+
+    if !states.is_empty() {
+        states.join("; ")
+    } else if queue["waitingFor"][0].is_string() {
+        format!("waiting for {}", names("waitingFor"))
+    } else if let parked @ 1.. = json_number(&queue["parkedItems"]) {
+        format!("{} parked", units::short(parked as f64))
+    } else {
+        "delivering".to_owned()
+    }
 }
 
 /// Formats a table, or nothing if there are no rows. To fit into `columns`, names in the first

@@ -19,6 +19,7 @@ mod routing;
 mod scraping;
 mod span_routing;
 mod state;
+mod status_pages;
 mod targets;
 mod tenants;
 mod traces;

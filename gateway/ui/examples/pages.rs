@@ -153,6 +153,7 @@ fn overview_page(frame: &PageContext) -> OverviewPage {
                 "cannot connect to loki:3100: connection refused; 1.2M items queued, next retry in 12 s"
                     .into(),
             since: Some(frame.now - Duration::from_secs(760)),
+            ..HealthProblem::default()
         }],
         behind: Vec::new(),
         parked: Vec::new(),
@@ -384,7 +385,7 @@ fn component_page(frame: &PageContext) -> ComponentDetails {
                 ],
             },
         ],
-        info: DebugTables::new((1..12).map(target), ""),
+        info: DebugTables::new((1..12).map(target), "", None),
         can_be_watched: true,
         ..ComponentDetails::default()
     }
@@ -597,9 +598,8 @@ fn cluster_page(frame: &PageContext) -> ClusterPage {
         members: (1..=3).map(member).collect(),
         problems: vec![HealthProblem {
             state: DisplayState::Bad,
-            component: None,
             message: "unreachable members: gateway-4 (its last known backlog is 48 MiB)".into(),
-            since: None,
+            ..HealthProblem::default()
         }],
         zone_summary: None,
         missing: vec![("gateway-4".into(), Some(48 << 20))],

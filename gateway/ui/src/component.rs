@@ -3,9 +3,11 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
 
 use crate::{
-    DebugTables, DestinationAccount, DisplayState, DisplayStatement, PageContext, account,
+    ComponentMembers, DebugTables, DestinationAccount, DisplayState, DisplayStatement, PageContext,
+    Pagination, account,
     frame::{NavigationTab, inline_code, name, nothing, verdict},
     pipeline::trail,
     units, value,
@@ -14,11 +16,9 @@ use crate::{
 /// Maximum number of source lines shown. A component may embed a whole module as a string.
 const LINES_MAX: usize = 400;
 
-/// Maximum number of targets shown.
-const TARGETS_MAX: usize = 20;
-
-/// The data for a component's page.
-#[derive(Clone, Debug, Default)]
+/// The data for a component's page. Cluster members exchange it as JSON, so field names must stay.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ComponentDetails {
     /// The component ID.
     pub id: String,
@@ -32,6 +32,8 @@ pub struct ComponentDetails {
     pub health: Vec<HealthChange>,
     /// The current state of each target, worst first.
     pub targets: Vec<HealthChange>,
+    /// The position of `targets` among all of them.
+    pub target_pages: Pagination,
     /// Items received per second, by signal.
     pub rates: Vec<(String, f64)>,
     /// The components that it references.
@@ -54,10 +56,13 @@ pub struct ComponentDetails {
     pub can_be_watched: bool,
     /// Whether it supports "Try a change".
     pub can_be_tried: bool,
+    /// The component on all cluster members.
+    #[serde(skip)]
+    pub members: ComponentMembers,
 }
 
 /// An excerpt of the configuration, with secrets redacted.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SourceExcerpt {
     /// The file name.
     pub file: String,
@@ -68,7 +73,7 @@ pub struct SourceExcerpt {
 }
 
 /// A change of a component's health.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HealthChange {
     /// The time of the change.
     pub at: SystemTime,
@@ -79,7 +84,7 @@ pub struct HealthChange {
 }
 
 /// A dependency or dependent.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RelatedComponent {
     /// The component ID.
     pub id: String,
@@ -92,9 +97,11 @@ pub struct RelatedComponent {
 impl ComponentDetails {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
+        let node = self.members.shown().unwrap_or_default();
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
             (self.verdict(frame))
+            (self.members.table(frame, &self.id))
             div.around {
                 (neighbours(frame, "Dependencies", &self.refers_to))
                 (neighbours(frame, "Dependents", &self.referred_by))
@@ -105,9 +112,9 @@ impl ComponentDetails {
                     }
                 }
             }
-            @if !self.targets.is_empty() { (state_table("States", &self.targets[..self.targets.len().min(TARGETS_MAX)])) }
-            @if self.targets.len() > TARGETS_MAX { p.note { "Showing " (TARGETS_MAX) " of " (self.targets.len()) ". Search for the others on the Why missing? page." } }
-            @if !self.info.is_empty() { section { h2 { "Debug info" } (self.info.render()) } }
+            @if !self.targets.is_empty() { (state_table("States", &self.targets)) }
+            (self.target_pages.links("states", "state_page", &[("node", node)]))
+            @if !self.info.is_empty() { section { h2 { "Debug info" } (self.info.render(node)) } }
             @if !self.accounts.is_empty() {
                 section { h2 { "Delivery" } (account::table(frame, &self.accounts)) }
             }
@@ -133,6 +140,7 @@ impl ComponentDetails {
             @if let Some(health) = self.health.first() {
                 p { (inline_code(&health.message)) " (" (frame.ago(health.at)) " ago)" }
             }
+            (self.members.note(frame))
             @if !self.rates.is_empty() {
                 p.rates {
                     @for (signal, rate) in &self.rates { span { b { (units::short(*rate)) } " " (units::item_names(signal).1) "/s" } " " }
@@ -162,7 +170,7 @@ fn state_table(title: &str, rows: &[HealthChange]) -> Markup {
                         @for row in rows {
                             tr {
                                 td.nowrap { (units::moment(row.at)) }
-                                td { (row.state.mark()) " " (row.message) }
+                                td { (row.state.mark()) " " (inline_code(&row.message)) }
                             }
                         }
                     }

@@ -107,6 +107,15 @@ impl PageContext {
         format!("{}/component/{id}", self.prefix)
     }
 
+    /// Returns the URL of a component's page on a cluster member, or on its worst one.
+    pub(crate) fn component_on(&self, id: &str, node: Option<&str>) -> String {
+        let page = self.component(id);
+        match node {
+            Some(node) => format!("{page}?node={}", utf8_percent_encode(node, IN_PATH)),
+            None => page,
+        }
+    }
+
     /// Returns the URL of a module's graph.
     pub(crate) fn module(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);

@@ -1,13 +1,16 @@
 //! The overview page: problems, rates, delivery totals and remaining disk capacity.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, SystemTime},
+};
 
 use maud::{Markup, html};
 
 use crate::{
     DestinationAccount, DisplayState, PageContext, PageSelection, account,
     chart::{ChartRange, TimeSeries},
-    frame::{NavigationTab, name, nothing, verdict},
+    frame::{NavigationTab, inline_code, name, nothing, verdict},
     units,
 };
 
@@ -60,12 +63,17 @@ pub struct OverviewPage {
 }
 
 /// A problem with the node or a component.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct HealthProblem {
     /// The severity.
     pub state: DisplayState,
     /// The component ID, if the problem concerns a component.
     pub component: Option<String>,
+    /// The failing endpoint, if the component has several.
+    pub endpoint: Option<String>,
+    /// The cluster member that reports it.
+    #[serde(skip)]
+    pub node: Option<String>,
     /// The description.
     pub message: String,
     /// When it started, if known.
@@ -107,6 +115,16 @@ pub struct DiskCapacity {
 impl OverviewPage {
     /// Renders the page.
     pub fn render(&self, frame: &PageContext) -> String {
+        // Zeros would look like the figures of an idle node.
+        if let (Some(node), [_]) = (&self.selection.node, self.selection.unreachable.as_slice()) {
+            let sentence = format!("{node} is unreachable, or did not report its totals.");
+            let content = html! {
+                (self.selection.node_links())
+                (verdict(DisplayState::Bad, &sentence, &html! {}))
+            };
+            return frame.page(NavigationTab::Overview, "Overview", &content);
+        }
+
         let (state, sentence) = self.sentence();
         let content = html! {
             (self.selection.node_links())
@@ -151,13 +169,6 @@ impl OverviewPage {
             .max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
         let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
-        // Each member of a cluster reports the same failing destination.
-        let waiting = self
-            .pipeline_problems
-            .iter()
-            .filter(|problem| problem.state == DisplayState::Waiting);
-        let failing: std::collections::BTreeSet<_> =
-            waiting.map(|problem| &problem.component).collect();
 
         let (sentence, state) = match worst.unwrap_or_default() {
             _ if lost || !self.losses.is_empty() => (
@@ -180,7 +191,7 @@ impl OverviewPage {
                 headline("Some requests are being refused", &self.refusals),
                 DisplayState::Waiting,
             ),
-            DisplayState::Waiting => match failing.len() {
+            DisplayState::Waiting => match self.failing_destinations() {
                 1 => {
                     let text = "A destination is failing; its data is queued on disk.";
                     (text.to_owned(), DisplayState::Waiting)
@@ -233,6 +244,18 @@ impl OverviewPage {
             }
         };
         (state, sentence)
+    }
+
+    /// Counts each endpoint once, however many members and tenants it fails for.
+    fn failing_destinations(&self) -> usize {
+        let mut endpoints: BTreeMap<Option<&String>, BTreeSet<&String>> = BTreeMap::new();
+        for problem in &self.pipeline_problems {
+            if problem.state == DisplayState::Waiting {
+                let known = endpoints.entry(problem.component.as_ref()).or_default();
+                known.extend(problem.endpoint.as_ref());
+            }
+        }
+        endpoints.values().map(|named| named.len().max(1)).sum()
     }
 
     /// Renders the summary below the headline.
@@ -359,8 +382,8 @@ impl HealthProblem {
             li.(self.state.class()) {
                 (self.state.mark())
                 div {
-                    @if let Some(id) = &self.component { a.id href=(frame.component(id)) { (name(id)) } }
-                    p { (self.message) }
+                    @if let Some(id) = &self.component { a.id href=(frame.component_on(id, self.node.as_deref())) { (name(id)) } }
+                    p { (inline_code(&self.message)) }
                 }
                 @if let Some(since) = self.since { span.since { "for " (frame.ago(since)) } }
             }
@@ -429,9 +452,8 @@ mod tests {
     fn problem(state: DisplayState) -> HealthProblem {
         HealthProblem {
             state,
-            component: None,
             message: "no".into(),
-            since: None,
+            ..HealthProblem::default()
         }
     }
 

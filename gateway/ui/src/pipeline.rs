@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use crate::{
     DisplayState, PageContext, PageSelection,
     chart::tenths,
-    frame::{NavigationTab, name, nothing},
+    frame::{NavigationTab, inline_code, name, nothing},
     graph::{self, GraphLayout, HEIGHT, WIDTH},
     units,
 };
@@ -155,7 +155,7 @@ impl PipelinePage {
             let nodes = drawn.iter().zip(&layout.nodes);
             html! {
                 @for (number, (x, y)) in nodes.filter(|(_, (_, y))| tops.contains(y)) {
-                    (self.nodes[*number].draw(frame, *x, *y, &self.search))
+                    (self.nodes[*number].draw(frame, *x, *y, self))
                 }
             }
         };
@@ -233,10 +233,10 @@ impl PipelinePage {
                     thead { tr { th { "Component" } th.number { "Items/s" } th.number { "Targets" } th.number { "Dropped" } th { "Health" } } }
                     tbody {
                         @for node in self.nodes.iter().filter(|node| node.matches(&self.search)) {
-                            tr {
+                            tr data-state=(node.state.word()) {
                                 td {
                                     (node.state.mark()) " "
-                                    a.id href=(frame.component(&node.id)) { (name(&node.local)) }
+                                    a.id href=(frame.component_on(&node.id, self.selection.node.as_deref())) { (name(&node.local)) }
                                     @match node.modules.as_slice() {
                                         [] => {},
                                         [module] => { " " a.inside href=(frame.module(module)) { "(open module)" } },
@@ -247,7 +247,7 @@ impl PipelinePage {
                                 td.number data-label="Items/s" { (node.rate.map(units::short).unwrap_or_default()) }
                                 td.number data-label="Targets" { @if let Some(targets) = node.targets { (targets) } }
                                 td.number data-label="Dropped" { @if node.dropped > 0 { (units::short(node.dropped as f64)) } }
-                                td { @if node.state != DisplayState::Good { (node.message) } }
+                                td { @if node.state != DisplayState::Good { (inline_code(&node.message)) } }
                             }
                         }
                     }
@@ -280,13 +280,16 @@ pub(crate) fn trail(frame: &PageContext, module: &str) -> Markup {
 }
 
 impl PipelineNode {
-    /// Whether the component matches all search terms.
+    /// Whether the component matches all search terms. The name of a state selects only that state.
     fn matches(&self, search: &str) -> bool {
-        let search = search.to_lowercase();
-        let texts = [&self.id, &self.message, self.state.word()].map(str::to_lowercase);
-        search
-            .split_whitespace()
-            .all(|word| texts.iter().any(|text| text.contains(word)))
+        let texts = [&self.id, &self.message].map(|text| text.to_lowercase());
+        search.to_lowercase().split_whitespace().all(|word| {
+            if DisplayState::ALL.iter().any(|state| state.word() == word) {
+                self.state.word() == word
+            } else {
+                texts.iter().any(|text| text.contains(word))
+            }
+        })
     }
 
     /// Returns the target count, or the rate and the drops.
@@ -308,13 +311,13 @@ impl PipelineNode {
     }
 
     /// Renders the node. A component with a single module links to that module's graph.
-    fn draw(&self, frame: &PageContext, x: f64, y: f64, search: &str) -> Markup {
+    fn draw(&self, frame: &PageContext, x: f64, y: f64, page: &PipelinePage) -> Markup {
         let address = match self.modules.as_slice() {
             [module] => frame.module(module),
-            _ => frame.component(&self.id),
+            _ => frame.component_on(&self.id, page.selection.node.as_deref()),
         };
 
-        let is_found = search.is_empty() || self.matches(search);
+        let is_found = page.search.is_empty() || self.matches(&page.search);
         let class = match self.state {
             _ if !is_found => Some("dim"),
             DisplayState::Paused | DisplayState::Waiting | DisplayState::Bad => {
@@ -478,5 +481,21 @@ mod tests {
         assert!(bytes < 50_000, "{bytes} of {}", page.len());
         assert!(page.contains("class=\"bands\"") && page.contains("<details>"));
         assert_eq!(page.matches("<use href=\"#n\"").count(), 500);
+    }
+
+    #[test]
+    fn search_for_a_state_finds_only_that_state() {
+        for state in DisplayState::ALL {
+            let component = PipelineNode {
+                state,
+                message: "unhealthy upstream".into(),
+                ..node("loki.write.a", &[])
+            };
+            for sought in DisplayState::ALL {
+                let search = format!("Loki {}", sought.word());
+                assert_eq!(component.matches(&search), sought == state, "{search}");
+            }
+            assert!(component.matches("upstream") && !component.matches("otelcol"));
+        }
     }
 }

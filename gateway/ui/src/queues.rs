@@ -55,6 +55,9 @@ pub struct QueueRow {
     pub lasts: Option<Duration>,
     /// The paused destination or component, and when it was paused.
     pub paused: Option<(String, SystemTime)>,
+    /// The members on which it is paused, if the row covers several.
+    #[serde(skip)]
+    pub paused_on: Vec<String>,
     /// Whether delivery can be paused.
     pub can_be_paused: bool,
     /// The current delivery failure, if any.
@@ -228,32 +231,47 @@ impl QueueRow {
                     " " br; (units::bytes(self.bytes_rate as u64)) "/s"
                 }
                 td.nowrap { (self.room()) }
-                td {
-                    @match (&self.paused, &self.setback) {
-                        (Some((_, since)), _) => {
-                            (DisplayState::Paused.mark()) " paused for " (frame.ago(*since))
-                            p.note {
-                                "New data is queued. "
-                                @if self.can_be_paused { "Anyone with access to this page can resume delivery." }
-                                @else { "A pause applies to one node; resume delivery there." }
-                            }
-                        },
-                        (None, _) if self.has_no_consumer => { (DisplayState::Bad.mark()) " no consumer: the destination is not in the configuration" },
-                        (None, _) if self.behind.is_some() => { (DisplayState::Waiting.mark()) " " (self.behind.as_deref().unwrap_or_default()) },
-                        (None, None) if !self.waiting_for.is_empty() => { (DisplayState::Good.mark()) " waiting for " (self.waiting_for.join(", ")) },
-                        (None, None) => { (DisplayState::Good.mark()) " delivering" },
-                        (None, Some(setback)) => {
-                            (DisplayState::Waiting.mark()) " " (setback.message)
-                            p.note {
-                                @if let Some(since) = setback.since { "for " (frame.ago(since)) ", " }
-                                (setback.next(frame))
-                            }
-                        },
-                    }
-                    @if let Some(parked) = &self.parked {
-                        p.note { (DisplayState::Waiting.mark()) " " (parked.message) }
-                    }
+                td { (self.states(frame)) }
+            }
+        }
+    }
+
+    /// Renders every state that applies, because the members in a sum can differ.
+    fn states(&self, frame: &PageContext) -> Markup {
+        let is_delivering = self.paused.is_none()
+            && !self.has_no_consumer
+            && self.behind.is_none()
+            && self.setback.is_none();
+        html! {
+            @if self.has_no_consumer {
+                div { (DisplayState::Bad.mark()) " no consumer: the destination is not in the configuration" }
+            }
+            @if let Some(behind) = &self.behind { div { (DisplayState::Waiting.mark()) " " (inline_code(behind)) } }
+            @if let Some(setback) = &self.setback {
+                div { (DisplayState::Waiting.mark()) " " (inline_code(&setback.message)) }
+                p.note {
+                    @if let Some(since) = setback.since { "for " (frame.ago(since)) ", " }
+                    (setback.next(frame))
                 }
+            }
+            @if let Some((_, since)) = &self.paused {
+                div {
+                    (DisplayState::Paused.mark()) " paused"
+                    @if !self.paused_on.is_empty() { " on " (self.paused_on.join(", ")) }
+                    @if self.paused_on.len() <= 1 { " for " (frame.ago(*since)) }
+                }
+                p.note {
+                    "New data is queued. "
+                    @if self.can_be_paused { "Anyone with access to this page can resume delivery." }
+                    @else { "A pause applies to one node; resume delivery there." }
+                }
+            }
+            @if is_delivering {
+                (DisplayState::Good.mark())
+                @if self.waiting_for.is_empty() { " delivering" } @else { " waiting for " (self.waiting_for.join(", ")) }
+            }
+            @if let Some(parked) = &self.parked {
+                p.note { (DisplayState::Waiting.mark()) " " (inline_code(&parked.message)) }
             }
         }
     }

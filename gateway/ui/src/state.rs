@@ -30,6 +30,15 @@ pub enum DisplayState {
 }
 
 impl DisplayState {
+    /// All states. The script's filter has the same names.
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Good,
+        Self::Unknown,
+        Self::Paused,
+        Self::Waiting,
+        Self::Bad,
+    ];
+
     /// Returns the CSS class.
     pub(crate) fn class(self) -> &'static str {
         match self {

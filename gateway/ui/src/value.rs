@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use crate::{frame::name, units};
+use crate::{Pagination, frame::name, units};
 
 /// A value.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -42,7 +42,7 @@ pub enum DisplayStatement {
 const ITEMS_SHOWN: usize = 8;
 
 /// Maximum number of table rows on a page. Browsers are slow with thousands, and
-/// pages refresh every few seconds. The rest are available through search and the API.
+/// pages refresh every few seconds.
 const SHOWN_MAX: usize = 200;
 
 /// Maximum number of characters shown of a string.
@@ -194,7 +194,7 @@ fn quoted(text: &str) -> String {
 }
 
 /// The part of a component's debug information that its page shows.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct DebugTables {
     tables: Vec<DebugTable>,
     /// The statements that are not table rows.
@@ -205,17 +205,23 @@ pub struct DebugTables {
 }
 
 /// The blocks with one name that match the search.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 struct DebugTable {
     name: String,
-    /// The first rows with an error, and the first rows without.
+    /// The rows with an error, and the rows without.
     rows: [Vec<Vec<DisplayStatement>>; 2],
     count: usize,
+    pages: Pagination,
 }
 
 impl DebugTables {
-    /// Groups blocks of the same name as table rows, and keeps the first that match `search`.
-    pub fn new(body: impl IntoIterator<Item = DisplayStatement>, search: &str) -> Self {
+    /// Groups blocks of the same name as table rows, and keeps one page of those that match `search`.
+    pub fn new(
+        body: impl IntoIterator<Item = DisplayStatement>,
+        search: &str,
+        page: Option<usize>,
+    ) -> Self {
+        let rows_max = page.unwrap_or(1).max(1).saturating_mul(SHOWN_MAX);
         let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
         let mut info = Self {
             search: search.to_owned(),
@@ -225,15 +231,29 @@ impl DebugTables {
             info.count += 1;
             match statement {
                 DisplayStatement::Block { name, body, .. } if is_flat(&body) => {
-                    info.add_row(name, body, &terms)
+                    info.add_row(name, body, &terms, rows_max)
                 }
                 other => info.rest.push(other),
+            }
+        }
+        for table in &mut info.tables {
+            table.pages = Pagination::new(page, SHOWN_MAX, table.count);
+            let rows = std::mem::take(&mut table.rows).into_iter().flatten();
+            for row in table.pages.select(rows) {
+                let group = row_group(&row);
+                table.rows[group].push(row);
             }
         }
         info
     }
 
-    fn add_row(&mut self, name: String, row: Vec<DisplayStatement>, terms: &[String]) {
+    fn add_row(
+        &mut self,
+        name: String,
+        row: Vec<DisplayStatement>,
+        terms: &[String],
+        rows_max: usize,
+    ) {
         let index = self.tables.iter().position(|table| table.name == name);
         let index = index.unwrap_or_else(|| {
             self.tables.push(DebugTable {
@@ -245,8 +265,8 @@ impl DebugTables {
         if terms.is_empty() || matches_terms(&row, terms) {
             let table = &mut self.tables[index];
             table.count += 1;
-            let rows = &mut table.rows[usize::from(!row.iter().any(is_fault))];
-            if rows.len() < SHOWN_MAX {
+            let rows = &mut table.rows[row_group(&row)];
+            if rows.len() < rows_max {
                 rows.push(row);
             }
         }
@@ -256,18 +276,28 @@ impl DebugTables {
         self.count == 0
     }
 
-    pub(crate) fn render(&self) -> Markup {
+    /// `node` is the cluster member that the search and the links keep, or empty.
+    pub(crate) fn render(&self, node: &str) -> Markup {
         html! {
             @if self.count >= ROWS_SEARCHED && !self.tables.is_empty() {
                 form.search role="search" {
                     input type="search" name="q" value=(self.search) placeholder="Search" aria-label="Search" data-filter=".info";
+                    @if !node.is_empty() { input type="hidden" name="node" value=(node); }
                     button { "Search" }
                 }
             }
-            @for table in &self.tables { (render_table(table)) }
+            @for table in &self.tables {
+                (render_table(table))
+                (table.pages.links("rows", "page", &[("node", node), ("q", self.search.as_str())]))
+            }
             @if !self.rest.is_empty() { (code(&self.rest)) }
         }
     }
+}
+
+/// Returns a row's index in [`DebugTable::rows`].
+fn row_group(row: &[DisplayStatement]) -> usize {
+    usize::from(!row.iter().any(is_fault))
 }
 
 fn is_flat(body: &[DisplayStatement]) -> bool {
@@ -314,7 +344,7 @@ fn matches_terms(row: &[DisplayStatement], terms: &[String]) -> bool {
 }
 
 fn render_table(table: &DebugTable) -> Markup {
-    let rows: Vec<&Vec<DisplayStatement>> = table.rows.iter().flatten().take(SHOWN_MAX).collect();
+    let rows: Vec<&Vec<DisplayStatement>> = table.rows.iter().flatten().collect();
 
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
@@ -360,7 +390,6 @@ fn render_table(table: &DebugTable) -> Markup {
                 tbody { @for row in &rows { tr { @for column in &columns { (cell(row, column)) } } } }
             }
         }
-        (truncation_note(rows.len(), table.count, "rows"))
     }
 }
 
@@ -464,18 +493,30 @@ mod tests {
                 DisplayValue::Text(health.into()),
             )],
         };
-        let page = DebugTables::new([row("up"), row("down")], "")
-            .render()
+        let page = DebugTables::new([row("up"), row("down")], "", None)
+            .render("")
             .into_string();
         assert_eq!(page.matches("<tr>").count(), 3, "{page}");
         assert!(page.contains("class=\"mark bad\""), "{page}");
 
         let mut many = vec![row("up"); 10_000];
         many.push(row("down"));
-        let page = DebugTables::new(many.clone(), "").render().into_string();
+        let page = DebugTables::new(many.clone(), "", None)
+            .render("")
+            .into_string();
         assert_eq!(page.matches("<tr>").count(), SHOWN_MAX + 1);
-        assert!(page.contains("the first 200 of 10,001 rows"), "{page}");
-        let page = DebugTables::new(many, "Down").render().into_string();
+        assert!(page.contains("1 to 200 of 10,001 rows"), "{page}");
+        let page = DebugTables::new(many.clone(), "", Some(51))
+            .render("b")
+            .into_string();
+        assert_eq!(page.matches("<tr>").count(), 2, "{page}");
+        assert!(
+            page.contains("mark bad") && page.contains("?node=b&amp;page=50"),
+            "{page}"
+        );
+        let page = DebugTables::new(many, "Down", None)
+            .render("")
+            .into_string();
         assert_eq!(page.matches("<tr>").count(), 2, "{page}");
         assert!(page.contains("name=\"q\" value=\"Down\""), "{page}");
     }

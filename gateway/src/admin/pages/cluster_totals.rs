@@ -17,7 +17,7 @@ pub(super) fn sum_nodes(
     selection: PageSelection,
 ) -> OverviewPage {
     let mut total = OverviewPage::default();
-    let has_several = nodes.len() > 1;
+    let has_several = nodes.len() + selection.unreachable.len() > 1;
     let own = status.peers.iter().find(|peer| peer.is_self);
     if has_several {
         total.pipeline_problems =
@@ -25,17 +25,18 @@ pub(super) fn sum_nodes(
         total.warnings = take_node_problems(&mut nodes, |node| &mut node.warnings);
     }
     for (name, mut node) in nodes {
-        if has_several {
-            for problem in node
-                .pipeline_problems
-                .iter_mut()
-                .chain(&mut node.behind)
-                .chain(&mut node.parked)
-                .chain(&mut node.losses)
-                .chain(&mut node.refusals)
-                .chain(&mut node.targets_down)
-                .chain(&mut node.warnings)
-            {
+        for problem in node
+            .pipeline_problems
+            .iter_mut()
+            .chain(&mut node.behind)
+            .chain(&mut node.parked)
+            .chain(&mut node.losses)
+            .chain(&mut node.refusals)
+            .chain(&mut node.targets_down)
+            .chain(&mut node.warnings)
+        {
+            problem.node = Some(name.clone()).filter(|name| !name.is_empty());
+            if has_several {
                 problem.message = format!("{name}: {}", problem.message);
             }
         }
@@ -47,7 +48,7 @@ pub(super) fn sum_nodes(
         }
         add_node(&mut total, node);
     }
-    group_outages(&mut total.pipeline_problems);
+    total.pipeline_problems = group_outages(total.pipeline_problems);
 
     // Joining and leaving members may not respond. Missing and withdrawn ones are already listed.
     let silent = selection.unreachable.iter().filter(|name| {
@@ -60,9 +61,8 @@ pub(super) fn sum_nodes(
         .pipeline_problems
         .extend(silent.map(|name| HealthProblem {
             state: DisplayState::Bad,
-            component: None,
             message: format!("{name} is unreachable, or did not report its totals"),
-            since: None,
+            ..HealthProblem::default()
         }));
     total
         .pipeline_problems
@@ -96,24 +96,37 @@ fn take_node_problems(
     problems.collect()
 }
 
-/// Lists a failing destination once, however many members report it.
-fn group_outages(problems: &mut Vec<HealthProblem>) {
-    let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
-    problems.retain(|problem| {
-        if problem.state != DisplayState::Waiting {
-            return true;
-        }
-        let count = counts.entry(problem.component.clone()).or_default();
-        *count += 1;
-        *count == 1
-    });
+/// Lists a failing destination once for all members that have the same error for the same tenants.
+fn group_outages(problems: Vec<HealthProblem>) -> Vec<HealthProblem> {
+    let mut groups: Vec<(HealthProblem, Vec<String>)> = Vec::new();
+    let mut indexes = BTreeMap::new();
     for problem in problems {
-        if problem.state == DisplayState::Waiting
-            && let count @ 2.. = counts[&problem.component]
-        {
-            problem.message = format!("failing on {count} nodes, including {}", problem.message);
+        let index = match outage_cause(&problem) {
+            Some(cause) => *indexes
+                .entry((problem.component.clone(), cause.to_owned()))
+                .or_insert(groups.len()),
+            None => groups.len(),
+        };
+        match groups.get_mut(index) {
+            Some((_, others)) => others.extend(problem.node),
+            None => groups.push((problem, Vec::new())),
         }
     }
+    let with_others = |(mut problem, others): (HealthProblem, Vec<String>)| {
+        if !others.is_empty() {
+            problem.message += &format!("; the same error on {}", others.join(", "));
+        }
+        problem
+    };
+    groups.into_iter().map(with_others).collect()
+}
+
+/// Returns the message of a failing destination without the member and its backlog.
+fn outage_cause(problem: &HealthProblem) -> Option<&str> {
+    let message = problem.message.strip_prefix(problem.node.as_deref()?)?;
+    let (cause, _) = message.rsplit_once(" items queued)")?;
+    let cause = cause.trim_end_matches(|character: char| character.is_ascii_digit());
+    (problem.state == DisplayState::Waiting).then_some(cause)
 }
 
 fn add_node(total: &mut OverviewPage, node: OverviewPage) {
@@ -231,6 +244,29 @@ fn add_component(sum: &mut PipelineNode, component: PipelineNode) {
     }
 }
 
+/// Adds up the queues of members. With `has_several`, each state names its member.
+pub(super) fn sum_member_queues(
+    mut members: BTreeMap<String, Vec<QueueRow>>,
+    has_several: bool,
+) -> Vec<QueueRow> {
+    for (name, queues) in &mut members {
+        for queue in queues {
+            if queue.paused.is_some() {
+                // A paused queue keeps its last failure, but does not retry.
+                queue.setback = None;
+                queue.paused_on.extend(has_several.then(|| name.clone()));
+            }
+            let failure = queue.setback.as_mut().map(|failure| &mut failure.message);
+            let parked = queue.parked.as_mut().map(|parked| &mut parked.message);
+            let messages = [failure, queue.behind.as_mut(), parked];
+            for message in messages.into_iter().flatten().filter(|_| has_several) {
+                *message = format!("{name}: {message}");
+            }
+        }
+    }
+    sum_queues(members.into_values().flatten())
+}
+
 /// Returns one row for each destination and signal, with the state and capacity of its worst queue.
 pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<QueueRow> {
     let mut totals: BTreeMap<(String, String), QueueRow> = BTreeMap::new();
@@ -251,6 +287,7 @@ pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<Queu
         sum.waiting_for.sort_unstable();
         sum.waiting_for.dedup();
         sum.paused = sum.paused.take().or(queue.paused);
+        sum.paused_on.extend(queue.paused_on);
         let failures = sum.setback.take().into_iter().chain(queue.setback);
         sum.setback = failures.max_by_key(|failure| failure.again);
         if let Some(parked) = queue.parked {
@@ -382,23 +419,69 @@ mod tests {
     }
 
     #[test]
-    fn one_outage_is_one_problem() {
-        let node = OverviewPage {
+    fn only_equal_outages_are_one_problem() {
+        let node = |endpoint: Option<&str>, message: &str| OverviewPage {
             pipeline_problems: vec![HealthProblem {
                 state: DisplayState::Waiting,
                 component: Some("loki.write.a".into()),
-                message: "503".into(),
-                since: None,
+                endpoint: endpoint.map(str::to_owned),
+                message: message.into(),
+                ..HealthProblem::default()
             }],
             ..OverviewPage::default()
         };
-        let nodes = [("a".into(), node.clone()), ("b".into(), node)];
+        let nodes = [
+            (
+                "a".into(),
+                node(Some("x"), "endpoint x: 503 (7 items queued)"),
+            ),
+            (
+                "b".into(),
+                node(Some("x"), "endpoint x: 503 (80 items queued)"),
+            ),
+            (
+                "c".into(),
+                node(Some("y"), "endpoint y: 429 (1 items queued)"),
+            ),
+            // A member that runs 0.3.0 names no endpoint.
+            ("d".into(), node(None, "503 (2 items queued)")),
+        ];
         let total = sum_nodes(
             nodes.into(),
             &ClusterStatus::default(),
             PageSelection::default(),
         );
         let messages: Vec<_> = total.problems().map(|problem| &*problem.message).collect();
-        assert_eq!(messages, ["failing on 2 nodes, including a: 503"]);
+        assert_eq!(
+            messages,
+            [
+                "a: endpoint x: 503 (7 items queued); the same error on b",
+                "c: endpoint y: 429 (1 items queued)",
+                "d: 503 (2 items queued)",
+            ]
+        );
+        assert!(total.sentence().1.starts_with("2 destinations are failing"));
+    }
+
+    #[test]
+    fn pause_on_one_member_does_not_hide_the_failure_on_another() {
+        let queue = |error: &str, is_paused: bool| {
+            vec![QueueRow {
+                paused: is_paused.then(|| ("loki.write.a".into(), UNIX_EPOCH)),
+                setback: Some(ui::RetryableFailure {
+                    message: error.into(),
+                    since: None,
+                    again: UNIX_EPOCH,
+                }),
+                ..QueueRow::default()
+            }]
+        };
+        let members = [
+            ("a".into(), queue("503", false)),
+            ("b".into(), queue("before the pause", true)),
+        ];
+        let totals = sum_member_queues(members.into(), true);
+        assert_eq!(totals[0].paused_on, ["b"]);
+        assert_eq!(totals[0].setback.as_ref().unwrap().message, "a: 503");
     }
 }

@@ -83,7 +83,11 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
     for problem in problems {
         add_problem(&mut page, problem);
     }
+    let omitted = page.warnings.len().saturating_sub(WARNINGS_MAX);
     page.warnings.truncate(WARNINGS_MAX);
+    if let Some(last) = page.warnings.last_mut().filter(|_| omitted > 0) {
+        last.message += &format!(" (and {omitted} more warnings)");
+    }
     page
 }
 

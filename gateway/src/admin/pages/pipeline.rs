@@ -1,6 +1,6 @@
 //! The graph page.
 
-use std::collections::HashMap;
+use std::{cmp::Reverse, collections::HashMap, time::SystemTime};
 
 use axum::{
     extract::{Path, Query},
@@ -8,7 +8,7 @@ use axum::{
 };
 use serde::Deserialize;
 use syntax::FromValue;
-use ui::{DisplayState, PageSelection, PipelineNode, PipelinePage};
+use ui::{DisplayState, HealthChange, PageSelection, PipelineNode, PipelinePage};
 
 use super::{
     PageRequest, StallReason, cluster_totals, component_id, display_state, related_components,
@@ -95,30 +95,15 @@ pub(in crate::admin) async fn node_pipeline(app: &App, module: &str) -> Option<V
         *dropped.entry(component_id(&account.component)).or_default() += account.lost();
     }
 
-    let condition = |view: &NodeView| match display_state(view.health.state) {
-        DisplayState::Good if stalls.contains_key(&*view.id) => {
-            let stall = &stalls[&*view.id];
-            (stall.state, stall.message.clone())
-        }
-        state => (state, view.health.message.clone()),
-    };
-
     let node = |(number, view): (usize, &NodeView)| {
-        let (mut state, mut message) = condition(view);
-        for inner in inside_of(&views, view) {
-            let (inner_state, inner_message) = condition(inner);
-            if inner_state > state {
-                state = inner_state;
-                message = format!("{}: {inner_message}", inner.local_id());
-            }
-        }
+        let HealthChange { state, message, .. } = current_health(&views, view, &stalls);
         PipelineNode {
             id: view.id.to_string(),
             local: view.local_id().to_owned(),
             name: view.name.clone(),
             label: view.label.clone(),
             state,
-            message: redact::text(&message).into_owned(),
+            message,
             rate: view.can_be_watched.then(|| rates[number].iter().sum()),
             targets: targets.get(&*view.id).copied(),
             dropped: dropped.get(&*view.id).copied().unwrap_or_default(),
@@ -131,6 +116,36 @@ pub(in crate::admin) async fn node_pipeline(app: &App, module: &str) -> Option<V
         }
     };
     Some(related_components(&views, module).map(node).collect())
+}
+
+/// Returns the worst of a component's health, its queues and the components in its modules.
+pub(super) fn current_health(
+    views: &[NodeView],
+    view: &NodeView,
+    stalls: &HashMap<&str, StallReason>,
+) -> HealthChange {
+    let own = |view: &NodeView| match (display_state(view.health.state), stalls.get(&*view.id)) {
+        (DisplayState::Good, Some(stall)) => HealthChange {
+            at: stall.since.unwrap_or_else(SystemTime::now),
+            state: stall.state,
+            message: stall.message.clone(),
+        },
+        (state, _) => HealthChange {
+            at: view.health.updated,
+            state,
+            message: view.health.message.clone(),
+        },
+    };
+    let mut worst = own(view);
+    for inner in inside_of(views, view) {
+        let health = own(inner);
+        if health.state > worst.state {
+            let message = format!("{}: {}", inner.local_id(), health.message);
+            worst = HealthChange { message, ..health };
+        }
+    }
+    worst.message = redact::text(&worst.message).into_owned();
+    worst
 }
 
 /// Returns the number of targets that each component exports.
@@ -148,7 +163,7 @@ async fn target_counts(app: &App) -> HashMap<String, usize> {
     counts.collect()
 }
 
-/// Returns all components in a component's modules. The worst of their states is shown as its own.
+/// Returns all components in a component's modules.
 fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Item = &'a NodeView> {
     let is_in = |inner: &NodeView, module: &str| {
         let rest = inner.id.strip_prefix(module);
@@ -158,14 +173,18 @@ fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Ite
     views.filter(move |inner| view.modules.iter().any(|module| is_in(inner, module)))
 }
 
-/// Returns why destinations currently receive no data, by component.
-fn stall_reasons(accounts: &[LedgerAccount]) -> HashMap<&str, StallReason> {
-    let accounts = accounts.iter();
-    let waits = accounts.filter_map(|account| {
-        Some((
-            component_id(&account.component),
-            StallReason::from_account(account)?,
-        ))
-    });
-    waits.collect()
+/// Returns why destinations currently receive no data, by component. Of several reasons, it is the
+/// worst, and then the oldest.
+pub(super) fn stall_reasons(accounts: &[LedgerAccount]) -> HashMap<&str, StallReason> {
+    let rank = |stall: &StallReason| (stall.state, Reverse(stall.since));
+    let mut worst: HashMap<&str, StallReason> = HashMap::new();
+    for account in accounts {
+        let id = component_id(&account.component);
+        if let Some(stall) = StallReason::from_account(account)
+            && worst.get(id).is_none_or(|known| rank(&stall) > rank(known))
+        {
+            worst.insert(id, stall);
+        }
+    }
+    worst
 }

@@ -12,7 +12,12 @@ use ui::{
     RetryableFailure,
 };
 
-use super::{PageRequest, action::ActionRequest, cluster_totals::sum_queues, component_id};
+use super::{
+    PageRequest,
+    action::ActionRequest,
+    cluster_totals::{sum_member_queues, sum_queues},
+    component_id,
+};
 use crate::{
     admin::{
         action::ActionError,
@@ -100,21 +105,9 @@ pub(in crate::admin) async fn cluster_queues(
     app: &App,
     selection: &mut PageSelection,
 ) -> Vec<QueueRow> {
-    let mut members = query_selected::<Vec<QueueRow>>(app, &PeerQuery::Queues, selection).await;
-    if members.len() > 1 {
-        for (name, queues) in &mut members {
-            for failure in queues.iter_mut().filter_map(|queue| queue.setback.as_mut()) {
-                failure.message = format!("{name}: {}", failure.message);
-            }
-            for behind in queues.iter_mut().filter_map(|queue| queue.behind.as_mut()) {
-                *behind = format!("{name}: {behind}");
-            }
-            for parked in queues.iter_mut().filter_map(|queue| queue.parked.as_mut()) {
-                parked.message = format!("{name}: {}", parked.message);
-            }
-        }
-    }
-    sum_queues(members.into_values().flatten())
+    let members = query_selected::<Vec<QueueRow>>(app, &PeerQuery::Queues, selection).await;
+    let has_several = members.len() + selection.unreachable.len() > 1;
+    sum_member_queues(members, has_several)
 }
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
@@ -149,11 +142,13 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         waiting_for,
         ..
     } = account.backlog?;
-    let failure = failure.map(|failure| RetryableFailure {
-        message: redact::text(&failure.message).into_owned(),
-        since: failure.since,
-        again: failure.again,
-    });
+    let failure = failure
+        .filter(|_| pause.is_none())
+        .map(|failure| RetryableFailure {
+            message: redact::text(&failure.message).into_owned(),
+            since: failure.since,
+            again: failure.again,
+        });
 
     Some(QueueRow {
         destination: account.component,
@@ -167,6 +162,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         used,
         lasts: Duration::try_from_secs_f64(seconds_to_full).ok(),
         paused: pause.map(|pause| (pause.name, pause.since)),
+        paused_on: Vec::new(),
         can_be_paused: false,
         setback: failure,
         behind,

@@ -30,6 +30,10 @@ pub(in crate::admin) fn display_problem(problem: NodeProblem) -> HealthProblem {
             ProblemSeverity::Unhealthy => DisplayState::Bad,
         },
         component: problem.id.component,
+        endpoint: Some(problem.id.subject).filter(|subject| {
+            problem.id.kind == ProblemKind::DestinationFailing && !subject.is_empty()
+        }),
+        node: None,
         message: problem.message,
         since: problem.since,
     }

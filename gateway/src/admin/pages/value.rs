@@ -20,11 +20,15 @@ pub(super) fn display_statements(body: &[EvaluatedStatement]) -> Vec<DisplayStat
 }
 
 /// Converts the debug information that matches a search.
-pub(super) fn debug_tables(blocks: Vec<EvaluatedStatement>, search: &str) -> DebugTables {
+pub(super) fn debug_tables(
+    blocks: Vec<EvaluatedStatement>,
+    search: &str,
+    page: Option<usize>,
+) -> DebugTables {
     let rows = blocks
         .into_iter()
         .map(|block| display_statement(&block, CELL_ITEMS_MAX));
-    DebugTables::new(rows, search)
+    DebugTables::new(rows, search, page)
 }
 
 /// Returns the `rule` blocks of a component.
