@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::{
-    PageContext,
+    PageContext, Pagination,
     frame::{NavigationTab, name, nothing},
     missing::Labels,
     pipeline::trail,
@@ -28,12 +28,13 @@ pub struct LivePage {
     pub targets: Option<MatchingTargets>,
 }
 
-/// The first targets that match a search. The server filters them, because the browser only
+/// One page of the targets that match a search. The server filters them, because the browser only
 /// has those that are shown.
 #[derive(Clone, Debug)]
 pub struct MatchingTargets {
     shown: Vec<Labels>,
     count: usize,
+    pages: Pagination,
     search: String,
     /// Why the search is invalid, or empty.
     error: String,
@@ -41,12 +42,17 @@ pub struct MatchingTargets {
 
 impl MatchingTargets {
     /// Counts the matches, and keeps only those that the page shows.
-    pub fn new(matches: impl IntoIterator<Item = Labels>, search: &str) -> Self {
-        let mut matches = matches.into_iter().fuse();
-        let shown: Vec<Labels> = matches.by_ref().take(TARGETS_MAX).collect();
+    pub fn new(
+        matches: impl ExactSizeIterator<Item = Labels>,
+        search: &str,
+        page: Option<usize>,
+    ) -> Self {
+        let count = matches.len();
+        let pages = Pagination::new(page, TARGETS_MAX, count);
         Self {
-            count: shown.len() + matches.count(),
-            shown,
+            shown: pages.select(matches).collect(),
+            count,
+            pages,
             search: search.to_owned(),
             error: String::new(),
         }
@@ -56,12 +62,12 @@ impl MatchingTargets {
     pub fn invalid(search: &str, error: String) -> Self {
         Self {
             error,
-            ..Self::new([], search)
+            ..Self::new(std::iter::empty(), search, None)
         }
     }
 }
 
-/// Maximum number of targets shown.
+/// Maximum number of targets on a page.
 const TARGETS_MAX: usize = 1000;
 
 /// The selectable sampling rates.
@@ -122,8 +128,8 @@ fn render_targets(targets: &MatchingTargets) -> Markup {
         div #targets data-fresh="" {
             p.note {
                 (units::whole(targets.count as u64)) @if targets.count == 1 { " target" } @else { " targets" }
-                @if targets.count > TARGETS_MAX { ", showing the first " (units::whole(TARGETS_MAX as u64)) }
             }
+            (targets.pages.links("targets", "page", &[("q", targets.search.as_str())]))
             @if targets.shown.is_empty() { (nothing(absence)) } @else {
                 div.scroll { table { tbody { @for target in &targets.shown { tr { td { (labels(target)) } } } } } }
             }
@@ -166,7 +172,8 @@ mod tests {
 
     #[test]
     fn only_data_requires_live_debugging() {
-        let targets = MatchingTargets::new([vec![("app".into(), "<b>".into())]], "");
+        let targets =
+            MatchingTargets::new([vec![("app".into(), "<b>".into())]].into_iter(), "", None);
         let mut live = LivePage {
             component: "discovery.dns.a".into(),
             targets: Some(targets),
@@ -177,7 +184,7 @@ mod tests {
             page.contains("app=&lt;b&gt;") && page.contains("1 target<"),
             "{page}"
         );
-        live.targets = Some(MatchingTargets::new([], "app=c"));
+        live.targets = Some(MatchingTargets::new(std::iter::empty(), "app=c", None));
         assert!(live.render(&frame()).contains("No target matches"));
         live.targets = None;
         assert!(live.render(&frame()).contains("livedebugging {"));

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
-    DeadLetterSection, DisplayState, PageContext, PageSelection,
+    DeadLetterSection, DisplayState, PageContext, PageSelection, Pagination,
     chart::tenths,
     frame::{NavigationTab, inline_code, name, nothing},
     manage_queue, units,
@@ -20,6 +20,8 @@ const FORECAST_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub struct QueuesPage {
     /// One queue per destination, signal and tenant, grouped by destination.
     pub queues: Vec<QueueRow>,
+    /// The position of `queues` among all of this node's.
+    pub queue_pages: Pagination,
     /// The queues of the selected cluster members, summed over members and tenants.
     pub totals: Vec<QueueRow>,
     /// The cluster members that `totals` covers.
@@ -141,6 +143,7 @@ impl QueuesPage {
                 } @else {
                     p.note { "Accepted data stays on disk until it has been delivered." }
                     (Self::table(frame, &self.queues))
+                    (self.queue_pages.links("queues", "queue_page", &[("node", self.selection.node.as_deref().unwrap_or_default())]))
                 }
                 (self.dead_letters.render(frame))
             }

@@ -36,16 +36,18 @@ const TARGETS_TYPE: &str = "list(map(string))";
 /// already shows.
 const SELECTOR_HEADER: &str = "corten-selector";
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct SearchQuery {
     /// Search terms for targets.
     #[serde(default)]
     q: String,
+    /// The page of the targets.
+    page: Option<usize>,
 }
 
 pub(super) async fn selection_page(request: PageRequest) -> Response {
     let views = request.app.components().await;
-    render_page(&request, &views, None, "").await
+    render_page(&request, &views, None, &SearchQuery::default()).await
 }
 
 pub(super) async fn page(
@@ -55,7 +57,7 @@ pub(super) async fn page(
 ) -> Response {
     let views = request.app.components().await;
     match views.iter().find(|view| *view.id == *id) {
-        Some(view) => render_page(&request, &views, Some(view), &search.q).await,
+        Some(view) => render_page(&request, &views, Some(view), &search).await,
         None => request.missing("No component has this ID."),
     }
 }
@@ -64,7 +66,7 @@ async fn render_page(
     request: &PageRequest,
     views: &[NodeView],
     watched: Option<&NodeView>,
-    search: &str,
+    search: &SearchQuery,
 ) -> Response {
     let targets = match watched {
         Some(view) => current_targets(&request.app, view, search).await,
@@ -98,7 +100,12 @@ fn targets_export(name: &str) -> Option<&'static str> {
 }
 
 /// Returns a component's current targets, if it exports any.
-async fn current_targets(app: &App, view: &NodeView, search: &str) -> Option<MatchingTargets> {
+async fn current_targets(
+    app: &App,
+    view: &NodeView,
+    query: &SearchQuery,
+) -> Option<MatchingTargets> {
+    let search = query.q.as_str();
     let export = targets_export(&view.name)?;
     let detail = details::redacted(app.graph_of(&view.id), &view.id).await?;
     let targets = details::attribute(&detail.exports, export)
@@ -116,7 +123,8 @@ async fn current_targets(app: &App, view: &NodeView, search: &str) -> Option<Mat
                 selector.is_empty()
                     || selector.matches_target(&Vec::from_iter(target.iter()), false)
             };
-            MatchingTargets::new(targets.iter().filter(is_match).map(labels), search)
+            let matches: Vec<&Target> = targets.iter().filter(is_match).collect();
+            MatchingTargets::new(matches.into_iter().map(labels), search, query.page)
         }
         Err(error) => MatchingTargets::invalid(search, error.to_string()),
     })

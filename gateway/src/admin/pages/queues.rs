@@ -8,8 +8,8 @@ use axum::{
 };
 use serde::Deserialize;
 use ui::{
-    CompletedAction, DeadLetterSection, PageSelection, ParkedSummary, QueueRow, QueuesPage,
-    RetryableFailure,
+    CompletedAction, DeadLetterSection, PageSelection, Pagination, ParkedSummary, QueueRow,
+    QueuesPage, RetryableFailure,
 };
 
 use super::{
@@ -33,8 +33,13 @@ use crate::{
     ledger::{self, QueueBacklog},
 };
 
+/// Maximum number of this node's queues on a page. Each tenant has its own.
+const QUEUES_MAX: usize = 200;
+
 #[derive(Deserialize)]
 pub(super) struct QueuePageParameters {
+    /// The page of this node's queues.
+    queue_page: Option<usize>,
     /// The ID of the result of the previous action.
     notice: Option<u64>,
     /// The destination whose dead letters are continued.
@@ -57,6 +62,7 @@ pub(super) async fn page(
         queue.can_be_paused = can_be_paused.contains(&queue.destination) || queue.paused.is_some();
     }
     sort_queues(&mut queues);
+    let queue_pages = Pagination::new(parameters.queue_page, QUEUES_MAX, queues.len());
 
     let mut selection = PageSelection {
         node: parameters.node.clone(),
@@ -69,7 +75,8 @@ pub(super) async fn page(
     let page = QueuesPage {
         totals,
         selection,
-        queues,
+        queues: queue_pages.select(queues).collect(),
+        queue_pages,
         dead_letters,
         done: parameters.notice.and_then(|id| request.notices.take(id)),
     };
