@@ -41,6 +41,9 @@ const HIDDEN: &str = "(secret)";
 /// The reference that the placeholder is in a block, where it is not quoted.
 const HIDDEN_REFERENCE: [&str; 1] = ["secret"];
 
+/// The length of the stand-in for a hidden key. HMAC-SHA512 requires the longest.
+const KEY_BYTES: usize = 64;
+
 /// Maximum nesting depth of values that are inlined into a block.
 const DEPTH_MAX: usize = 16;
 
@@ -121,8 +124,8 @@ pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Byte
     trial.faults.extend(warn_about_placeholder(&inlined_after));
     let task = TrialRequest {
         component: view.local_id().to_owned(),
-        before: inlined_before,
-        after: inlined_after,
+        before: pad_hidden_keys(&inlined_before, &view.name),
+        after: pad_hidden_keys(&inlined_after, &view.name),
         input: if is_checked_only {
             Vec::new()
         } else {
@@ -318,6 +321,26 @@ async fn inline_references(
         }
     }
     (written, warnings)
+}
+
+/// Replaces the hidden values of secret arguments with a stand-in that is long enough for a key.
+fn pad_hidden_keys(block: &str, component_type: &str) -> String {
+    let secrets = App::secrets(component_type);
+    let stand_in = format!("\"{HIDDEN:-<KEY_BYTES$}\"");
+    let (file, _) = syntax::parse(&SourceFile::new("block", block));
+    let attributes = file.body.blocks().flat_map(|block| block.body.attributes());
+    let keys = attributes.filter(|attribute| secrets.contains(&attribute.name.text.as_str()));
+    let spans: Vec<_> = keys.map(|attribute| attribute.value.span()).collect();
+
+    let mut padded = block.to_owned();
+    for span in spans.into_iter().rev() {
+        let range = span.start as usize..span.end as usize;
+        let value = block.get(range.clone()).unwrap_or_default();
+        if value.contains(HIDDEN) || value.contains("env(") {
+            padded.replace_range(range, &stand_in);
+        }
+    }
+    padded
 }
 
 /// A rule with a placeholder matches other data than the running one, so the result can be wrong.

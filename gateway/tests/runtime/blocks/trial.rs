@@ -100,6 +100,39 @@ async fn copy_with_a_hidden_value_loads_only_after_it_is_filled_in() {
 }
 
 #[tokio::test]
+async fn block_with_a_hidden_key_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let configuration = format!(
+        r#"otelcol.processor.redaction "a" {{
+            allow_all_keys = true
+            blocked_values = ["token=[a-z]+"]
+            hash_function  = "hmac-sha512"
+            hmac_key       = "{}"
+            output {{ }}
+        }}"#,
+        "Zq7x".repeat(16)
+    );
+    let flags = ["--stability.level=experimental"];
+    let gateway = Gateway::start(directory.path(), &configuration, &flags).await;
+    let gateway = gateway.unwrap();
+    let id = "otelcol.processor.redaction.a";
+    let (_, page) = gateway.get(&format!("/try/{id}")).await.unwrap();
+    let block = textarea(&page, "block");
+
+    let fields = [
+        ("block", block.as_str()),
+        ("input", "{a=\"token=abc\"} line"),
+    ];
+    let tried = run_trial(&gateway, id, &fields).await;
+    let (_, outcome) = tried.split_once("id=\"outcome\"").unwrap();
+    assert_eq!(outcome.matches("<li class=\"same\">").count(), 2, "{tried}");
+    assert!(
+        !outcome.contains("token=abc") && !tried.contains("Zq7x"),
+        "{tried}"
+    );
+}
+
+#[tokio::test]
 async fn waiting_for_data_keeps_the_edit_and_shows_a_changed_resource() {
     let directory = tempfile::tempdir().unwrap();
     let receiver = free_address().to_string();
