@@ -10,6 +10,7 @@ mod table;
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use syntax::Value;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -59,24 +60,38 @@ pub(crate) struct LabelSetTracker {
     searches: Arc<RecentSearches>,
 }
 
+/// Identifies the configuration under which label sets were seen.
+#[derive(Default, PartialEq)]
+pub(crate) struct ConfigVersion {
+    /// The number of loads so far.
+    pub(crate) generation: u64,
+    /// The rules of the relabel components, which a referenced value can change without a load.
+    pub(crate) rules: Vec<Value>,
+}
+
+impl ConfigVersion {
+    fn covers(&self, other: &Self) -> bool {
+        self.generation > other.generation || self == other
+    }
+}
+
 #[derive(Default)]
 struct GraphRecording {
-    /// The number of loads before it began.
-    generation: u64,
+    version: ConfigVersion,
     components: Vec<(Arc<str>, Arc<Mutex<ComponentLabelSets>>)>,
     _stop: Option<DropGuard>,
 }
 
 impl LabelSetTracker {
-    /// Whether the label sets belong to this generation of the configuration, or a later one.
-    pub(crate) fn covers(&self, generation: u64) -> bool {
-        self.recording.lock().generation >= generation
+    /// Whether the label sets belong to this version of the configuration, or a later one.
+    pub(crate) fn covers(&self, version: &ConfigVersion) -> bool {
+        self.recording.lock().version.covers(version)
     }
 
-    /// Discards the label sets of earlier generations, and records the input of these components.
-    pub(crate) fn restart(&self, generation: u64, ports: &[Arc<ComponentPort>]) {
+    /// Discards the label sets of earlier versions, and records the input of these components.
+    pub(crate) fn restart(&self, version: ConfigVersion, ports: &[Arc<ComponentPort>]) {
         let mut recording = self.recording.lock();
-        if recording.generation >= generation {
+        if recording.version.covers(&version) {
             return;
         }
 
@@ -92,7 +107,7 @@ impl LabelSetTracker {
             });
         }
         *recording = GraphRecording {
-            generation,
+            version,
             components,
             _stop: Some(stop.drop_guard()),
         };

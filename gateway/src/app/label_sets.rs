@@ -1,7 +1,10 @@
 //! Keeps the recorded label sets in step with the running configuration.
 
 use super::App;
-use crate::{graph::NodeView, label_sets::LabelSetTracker};
+use crate::{
+    graph::NodeView,
+    label_sets::{ConfigVersion, LabelSetTracker},
+};
 
 /// The exports through which a component receives data.
 const INPUTS: [&str; 2] = ["input", "receiver"];
@@ -19,15 +22,29 @@ impl App {
 
     /// Discards the label sets that are old or precede the last load, and returns the others.
     pub(crate) async fn refresh_label_sets(&self) -> &LabelSetTracker {
-        let generation = self.services.configured().generation();
-        if !self.label_sets.covers(generation) {
+        let version = self.config_version().await;
+        if !self.label_sets.covers(&version) {
             let mut ports = Vec::new();
             for view in self.components_with_input().await {
                 ports.extend(self.port(&view.id).await);
             }
-            self.label_sets.restart(generation, &ports);
+            self.label_sets.restart(version, &ports);
         }
         self.label_sets.expire();
         &self.label_sets
+    }
+
+    async fn config_version(&self) -> ConfigVersion {
+        let generation = self.services.configured().generation();
+        let mut all_exports = self.engine.all_exports().await;
+        all_exports.extend(self.remote.all_exports().await);
+        let rules = all_exports.iter().filter_map(|(_, exports)| {
+            let exports = exports.as_object()?;
+            exports.get("receiver").and(exports.get("rules")).cloned()
+        });
+        ConfigVersion {
+            generation,
+            rules: rules.collect(),
+        }
     }
 }

@@ -510,7 +510,7 @@ fn missing_page() -> MissingDataPage {
         unreachable: Vec::new(),
         unmatched: None,
         verdicts: Vec::new(),
-        delays: std::collections::BTreeMap::new(),
+        delays: std::collections::BTreeSet::new(),
         error: String::new(),
         query: "10.0.4.3".into(),
         looked: 14,

@@ -1,7 +1,7 @@
 //! The "Why missing?" page: where a target, metric, log stream, service or trace was seen, and what
 //! dropped it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
@@ -33,8 +33,8 @@ pub struct MissingDataPage {
     pub scraped: Vec<ScrapedTarget>,
     /// The outcomes of the matching data, with the worst first.
     pub verdicts: Vec<DataVerdict>,
-    /// Why the queues that receive it are delayed, by their names.
-    pub delays: BTreeMap<String, String>,
+    /// Why the queues that receive it are delayed, with the IDs of their components.
+    pub delays: BTreeSet<(String, String)>,
     /// Why the query is invalid, or empty.
     pub error: String,
     /// The message of a matching pattern or file that yields nothing, and the ID of its component.
@@ -488,7 +488,7 @@ mod tests {
             assert_eq!(missing.sentence().0, state);
         }
         missing.verdicts.truncate(1);
-        missing.delays.insert("loki.write.a".into(), "503".into());
+        missing.delays.insert(("loki.write.a".into(), "503".into()));
         assert!(missing.sentence().1.ends_with("is delayed."));
 
         missing.verdicts.clear();

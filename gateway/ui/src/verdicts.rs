@@ -175,7 +175,7 @@ impl DataVerdict {
                 @if !self.rule.is_empty() { (code(&self.rule)) }
                 div { (labels(&self.example)) }
                 p.note {
-                    "Last seen " (units::duration(Duration::from_secs(self.age_seconds))) " ago"
+                    "Last seen " (units::duration(Duration::from_secs(self.age_seconds.max(1)))) " ago"
                     @if !tenants.is_empty() { ", from " (tenants.join(", ")) }
                     @if self.tenants.len() == TENANTS_MAX { " and possibly other tenants" }
                 }
@@ -188,7 +188,7 @@ impl DataVerdict {
 #[derive(Clone, Copy)]
 pub(crate) struct VerdictList<'a> {
     pub(crate) verdicts: &'a [DataVerdict],
-    pub(crate) delays: &'a BTreeMap<String, String>,
+    pub(crate) delays: &'a BTreeSet<(String, String)>,
 }
 
 impl VerdictList<'_> {
@@ -218,7 +218,7 @@ impl VerdictList<'_> {
             .filter(|it| it.outcome == DataOutcome::Arrives);
         let signals: BTreeSet<&str> = arriving.map(|it| it.signal.as_str()).collect();
         let signals = Vec::from_iter(signals).join(", ");
-        Some(if let Some(queue) = self.delays.keys().next() {
+        Some(if let Some((queue, _)) = self.delays.first() {
             (
                 DisplayState::Waiting,
                 format!("Delivery of matching data to {queue} is delayed."),

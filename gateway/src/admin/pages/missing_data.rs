@@ -1,6 +1,9 @@
 //! Looks for series, log streams and services, as opposed to targets, for the "Why missing?" page.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ui::{DataOutcome, DataVerdict, ScrapedTarget};
 
@@ -57,9 +60,9 @@ fn target_selector(target: &ScrapedTarget, searched: &DataSelector) -> Option<Da
     (labels.len() == identity.len()).then(|| DataSelector::from_labels(labels))
 }
 
-/// Returns why the queues that receive the matching data are delayed, by their names.
-pub(super) fn find_delays(app: &App, verdicts: &[DataVerdict]) -> BTreeMap<String, String> {
-    let mut delays = BTreeMap::new();
+/// Returns why the queues that receive the matching data are delayed, with the IDs of their components.
+pub(super) fn find_delays(app: &App, verdicts: &[DataVerdict]) -> BTreeSet<(String, String)> {
+    let mut delays = BTreeSet::new();
     for account in app.services().ledger().accounts() {
         let has_data = verdicts.iter().any(|verdict| {
             verdict.outcome == DataOutcome::Arrives
@@ -68,7 +71,7 @@ pub(super) fn find_delays(app: &App, verdicts: &[DataVerdict]) -> BTreeMap<Strin
                 && verdict.tenants.contains(&account.tenant)
         });
         if has_data && let Some(stall) = StallReason::from_account(&account) {
-            delays.insert(account.component, stall.message);
+            delays.insert((component_id(&account.component).to_owned(), stall.message));
         }
     }
     delays

@@ -222,3 +222,41 @@ async fn rule_is_named_only_for_the_signal_and_the_series_that_it_sees() {
         );
     }
 }
+
+#[tokio::test]
+async fn evidence_ends_when_a_referenced_value_changes_a_rule() {
+    let (directory, source) = (tempfile::tempdir().unwrap(), free_address());
+    let file = directory.path().join("regex");
+    fs::write(&file, "none").unwrap();
+    let configuration = format!(
+        r#"loki.source.api "in" {{
+            {}
+            forward_to = [loki.relabel.rules.receiver]
+        }}
+        local.file "regex" {{ filename = "{}" }}
+        loki.relabel "rules" {{
+            rule {{
+                source_labels = ["app"]
+                regex         = local.file.regex.content
+                action        = "drop"
+            }}
+            forward_to = [loki.echo.out.receiver]
+        }}
+        loki.echo "out" {{ }}"#,
+        http_block(source),
+        file.display(),
+    );
+    let gateway = Gateway::start(directory.path(), &configuration, &[])
+        .await
+        .unwrap();
+    push_streams(source, &[("api", "info")]).await;
+    search_until(&gateway, "app=api", ARRIVES).await;
+
+    fs::write(&file, "api").unwrap();
+    until("the new rule is named", async || {
+        push_streams(source, &[("api", "info")]).await;
+        let page = search(&gateway, "app=api").await;
+        page.contains("Rule 1 of loki.relabel.rules drops it.") && !page.contains(ARRIVES)
+    })
+    .await;
+}
