@@ -165,7 +165,7 @@ fn state_table(title: &str, rows: &[HealthChange]) -> Markup {
         section {
             h2 { (title) }
             div.scroll {
-                table.history {
+                table.history.cards {
                     tbody {
                         @for row in rows {
                             tr {

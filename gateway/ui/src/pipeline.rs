@@ -91,7 +91,7 @@ impl PipelinePage {
             }
             (self.selection.node_links())
             @if self.nodes.is_empty() {
-                (nothing("No components are running."))
+                @if self.selection.unreachable.is_empty() { (nothing("No components are running.")) }
             } @else {
                 @if !self.search.is_empty() { p { (found) " of " (self.nodes.len()) " components" } }
                 // Each node is a tab stop, so keyboard users need a way past the graph.

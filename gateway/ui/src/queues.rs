@@ -132,8 +132,8 @@ impl QueuesPage {
                 @if let Some(done) = &self.done { p.done role="status" { (DisplayState::Good.mark()) " " (inline_code(&done.sentence())) } }
                 (self.selection.node_links())
                 @if self.selection.members.len() > 1 {
-                    @if self.totals.is_empty() { (nothing("The selected nodes have no queues.")) }
-                    @else { (Self::table(frame, &self.totals)) }
+                    @if !self.totals.is_empty() { (Self::table(frame, &self.totals)) }
+                    @else if self.selection.unreachable.is_empty() { (nothing("The selected nodes have no queues.")) }
                     h2 { "This node" }
                     p.note { "The queues and buttons in this table belong to " (frame.node) " only." }
                 }

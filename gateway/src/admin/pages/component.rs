@@ -1,5 +1,7 @@
 //! The detail page of a component.
 
+use std::collections::HashMap;
+
 use axum::{
     extract::{Path, Query},
     response::Response,
@@ -11,7 +13,7 @@ use ui::{
 };
 
 use super::{
-    PageRequest, component_id, display_state,
+    PageRequest, StallReason, component_id, display_state,
     overview::destination_accounts,
     pipeline::{current_health, stall_reasons},
     states::display_kind,
@@ -113,14 +115,17 @@ pub(in crate::admin) async fn node_component(
     let mut view = detail.view;
     with_remote(&mut view);
     let mut accounts = app.services().ledger().accounts();
-    let current = current_health(&views, &view, &stall_reasons(&accounts));
+    let stalls = stall_reasons(&accounts);
+    let current = current_health(&views, &view, &stalls);
+    let [refers_to, referred_by] = [&view.references_to, &view.referenced_by]
+        .map(|names| related_components(&views, view.module_id(), names, &stalls));
+    drop(stalls);
     let rates = app.rates(std::slice::from_ref(&view));
     let rates = Signal::ALL.into_iter().zip(rates.into_iter().flatten());
     accounts.retain(|account| component_id(&account.component) == &*view.id);
     let states = view.states.all();
     let target_pages = Pagination::new(parameters.state_page, STATES_MAX, states.len());
 
-    let related = |names: &[String]| related_components(&views, view.module_id(), names);
     Some(ComponentDetails {
         id: view.id.to_string(),
         module: view.module_id().to_owned(),
@@ -137,8 +142,8 @@ pub(in crate::admin) async fn node_component(
             .filter(|(_, rate)| *rate > 0.0)
             .map(|(signal, rate)| (signal.to_string(), rate))
             .collect(),
-        refers_to: related(&view.references_to),
-        referred_by: related(&view.referenced_by),
+        refers_to,
+        referred_by,
         modules: view
             .modules
             .iter()
@@ -202,14 +207,20 @@ fn health_change(health: Health) -> HealthChange {
 }
 
 /// Looks up the components of a module by their local names.
-fn related_components(views: &[NodeView], module: &str, names: &[String]) -> Vec<RelatedComponent> {
+fn related_components(
+    views: &[NodeView],
+    module: &str,
+    names: &[String],
+    stalls: &HashMap<&str, StallReason>,
+) -> Vec<RelatedComponent> {
     let found = |name: &String| {
-        let mut views = views.iter();
-        let view = views.find(|view| view.local_id() == name && view.module_id() == module)?;
+        let view = views
+            .iter()
+            .find(|view| view.local_id() == name && view.module_id() == module)?;
         Some(RelatedComponent {
             id: view.id.to_string(),
             local: name.clone(),
-            state: display_state(view.health.state),
+            state: current_health(views, view, stalls).state,
         })
     };
     names.iter().filter_map(found).collect()
