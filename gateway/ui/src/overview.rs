@@ -17,8 +17,8 @@ use crate::{
 /// The outage tolerance below which it is highlighted.
 const ROOM_SHORT: Duration = Duration::from_secs(3600);
 
-/// Number of problems shown without expanding the list. The rest usually have the same cause.
-const PROBLEMS_SHOWN: usize = 6;
+/// Number of problems of each kind shown without expanding the list, so that no kind hides another.
+const PROBLEMS_SHOWN: usize = 4;
 
 /// The data for the overview page. Cluster members exchange it as JSON, so field names must stay.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -150,14 +150,20 @@ impl OverviewPage {
 
     /// Returns all problems, most severe first.
     pub fn problems(&self) -> impl Iterator<Item = &HealthProblem> {
-        self.losses
-            .iter()
-            .chain(&self.pipeline_problems)
-            .chain(&self.behind)
-            .chain(&self.parked)
-            .chain(&self.refusals)
-            .chain(&self.targets_down)
-            .chain(&self.warnings)
+        self.problems_by_kind().into_iter().flatten()
+    }
+
+    fn problems_by_kind(&self) -> [&[HealthProblem]; 7] {
+        [
+            &self.losses,
+            &self.pipeline_problems,
+            &self.refusals,
+            &self.behind,
+            &self.parked,
+            &self.targets_down,
+            &self.warnings,
+        ]
+        .map(Vec::as_slice)
     }
 
     /// Returns the overall state and a headline.
@@ -169,10 +175,15 @@ impl OverviewPage {
             .max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
         let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
+        let also_refused = if self.refusals.is_empty() {
+            ""
+        } else {
+            " Some requests are being refused."
+        };
 
         let (sentence, state) = match worst.unwrap_or_default() {
             _ if lost || !self.losses.is_empty() => (
-                headline("Some data was dropped in the last hour", &self.losses),
+                headline("Some data was dropped in the last hour", &self.losses) + also_refused,
                 DisplayState::Bad,
             ),
             DisplayState::Bad => match self.problems().count() - self.warnings.len()
@@ -306,8 +317,12 @@ impl OverviewPage {
     }
 
     fn problem_list(&self, frame: &PageContext) -> Markup {
-        let problems: Vec<&HealthProblem> = self.problems().collect();
-        let (first, more) = problems.split_at(problems.len().min(PROBLEMS_SHOWN));
+        let mut first: Vec<&HealthProblem> = Vec::new();
+        let mut more: Vec<&HealthProblem> = Vec::new();
+        for problems in self.problems_by_kind() {
+            first.extend(problems.iter().take(PROBLEMS_SHOWN));
+            more.extend(problems.iter().skip(PROBLEMS_SHOWN));
+        }
         html! {
             section {
                 h2 { "Problems" }
@@ -518,5 +533,22 @@ mod tests {
         };
         assert!(summary(3).contains("accounted for"));
         assert!(!summary(2).contains("accounted for"));
+    }
+
+    #[test]
+    fn past_losses_do_not_hide_a_refusal() {
+        let refusal = HealthProblem {
+            message: "refused logs".into(),
+            ..problem(DisplayState::Waiting)
+        };
+        let overview = OverviewPage {
+            losses: vec![problem(DisplayState::Bad); 10],
+            refusals: vec![refusal],
+            ..OverviewPage::default()
+        };
+        assert!(overview.sentence().1.ends_with("are being refused."));
+        let page = overview.render(&crate::frame::tests::frame());
+        let (shown, _) = page.split_once("<summary>6 more").unwrap();
+        assert!(shown.contains("refused logs"), "{page}");
     }
 }
