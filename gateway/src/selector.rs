@@ -211,6 +211,11 @@ impl DataSelector {
         !self.lines.is_empty()
     }
 
+    /// Whether it has neither a regular expression nor a negation on labels.
+    pub(crate) fn is_literal(&self) -> bool {
+        self.matchers.iter().all(|(_, test)| test.operator == "=")
+    }
+
     /// Whether it has the matcher `name="value"`.
     pub(crate) fn requires(&self, name: &str, value: &str) -> bool {
         self.matchers.iter().any(|(wanted, test)| {

@@ -241,9 +241,16 @@ impl SearchTerms {
         })
     }
 
+    /// Searches the labels as the page shows them, or a search could probe a hidden value.
     fn are_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        self.selector
-            .matches_target(&Vec::from_iter(labels), self.are_whole)
+        let labels = Vec::from_iter(labels);
+        // Hiding is slow, and cannot make a literal match.
+        if self.selector.is_literal() && !self.selector.matches_target(&labels, self.are_whole) {
+            return false;
+        }
+        let shown = redacted_labels(labels.into_iter());
+        let shown = Vec::from_iter(shown.iter().map(|(name, value)| (&**name, &**value)));
+        self.selector.matches_target(&shown, self.are_whole)
     }
 
     /// Whether the terms occur in the name of a log budget's service, or select one of its streams
@@ -385,19 +392,37 @@ async fn attach_rule_text(app: &App, explanations: &mut [RelabelExplanation]) {
 /// Adds the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
 fn add_scraped_targets(page: &mut MissingDataPage, node: &ComponentValues, terms: &SearchTerms) {
+    let mut matching = decode_targets(node.argument.as_ref());
+    matching.retain(|target| terms.are_in(target.iter()));
+    let mut by_instance: HashMap<&str, Vec<&Target>> = HashMap::new();
+    for target in &matching {
+        let instance = target.get("instance").or_else(|| target.get("__address__"));
+        by_instance
+            .entry(instance.unwrap_or_default())
+            .or_default()
+            .push(target);
+    }
+
+    // A report lacks the internal labels by which its target may have been found.
+    let is_match = |labels: &Target, url: &str| {
+        let inputs = by_instance.get(labels.get("instance").unwrap_or_default());
+        let is_reported = |input: &&Target| {
+            let mut pairs = input.iter();
+            pairs.all(|(name, value)| name.starts_with("__") || labels.get(name) == Some(value))
+        };
+        inputs.is_some_and(|inputs| inputs.iter().any(is_reported))
+            || terms.are_in(labels.iter().chain([("url", url)]))
+    };
     let reported = node.info.iter().filter(|(name, _)| *name == "target");
     let mut reported = reported
-        .filter_map(|(_, info)| scraped_target(node, info, terms))
+        .filter_map(|(_, info)| scraped_target(node, info, &is_match))
         .peekable();
     if reported.peek().is_some() {
         return reported.for_each(|target| add_scraped(page, target));
     }
 
     let is_scrape = node.name.ends_with(".scrape");
-    let matching = decode_targets(node.argument.as_ref())
-        .into_iter()
-        .filter(|target| terms.are_in(target.iter()));
-    let unreported = matching.map(|target| ScrapedTarget {
+    let unreported = matching.iter().map(|target| ScrapedTarget {
         component: node.id.to_string(),
         address: ["__address__", "__path__"]
             .into_iter()
@@ -425,25 +450,23 @@ fn add_scraped_targets(page: &mut MissingDataPage, node: &ComponentValues, terms
         .for_each(|target| add_scraped(page, target));
 }
 
-/// Returns the result of a target's last scrape, if the target matches.
+/// Returns the result of a target's last scrape, if `is_match` accepts its labels and URL.
 fn scraped_target(
     node: &ComponentValues,
     info: &Object,
-    terms: &SearchTerms,
+    is_match: &dyn Fn(&Target, &str) -> bool,
 ) -> Option<ScrapedTarget> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
     };
-    let target = info
-        .get("labels")
-        .map(Target::from_value)
-        .transpose()
-        .ok()?;
-    let labels = || target.iter().flat_map(Target::iter);
+    let target = match info.get("labels") {
+        Some(labels) => Target::from_value(labels).ok()?,
+        None => Target::new::<&str, &str>([]),
+    };
 
     let address = text("url");
-    if !terms.are_in(labels().chain([("url", address.as_str())])) {
+    if !is_match(&target, &address) {
         return None;
     }
     let state = match text("health").as_str() {
@@ -454,7 +477,7 @@ fn scraped_target(
     Some(ScrapedTarget {
         component: node.id.to_string(),
         address: redact::text(&address).into_owned(),
-        labels: redacted_labels(labels()),
+        labels: redacted_labels(target.iter()),
         state,
         last: match state {
             DisplayState::Unknown => String::new(),
@@ -539,6 +562,19 @@ mod tests {
         ] {
             let terms = SearchTerms::parse(query).unwrap();
             assert_eq!(terms.select_service(name), is_found, "{query} {name}");
+        }
+    }
+
+    #[test]
+    fn search_does_not_depend_on_hidden_values() {
+        for query in [
+            "CANARY1",
+            "__param_token=~CANARY1.*",
+            "__param_token!~CANARY1.*",
+        ] {
+            let terms = SearchTerms::parse(query).unwrap();
+            let is_found = |token| terms.are_in([("__param_token", token)].into_iter());
+            assert_eq!(is_found("CANARY1"), is_found("CANARY2"), "{query}");
         }
     }
 

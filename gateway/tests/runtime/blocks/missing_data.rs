@@ -260,3 +260,29 @@ async fn evidence_ends_when_a_referenced_value_changes_a_rule() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn target_that_is_found_by_an_internal_label_is_followed_to_the_destination() {
+    let configuration = r#"prometheus.exporter.static "a" { text = "orders_total 1\n" }
+        discovery.relabel "a" {
+            targets = prometheus.exporter.static.a.targets
+            rule {
+                target_label = "__meta_team"
+                replacement  = "checkout"
+            }
+        }
+        prometheus.scrape "a" {
+            targets         = discovery.relabel.a.output
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+            forward_to      = [prometheus.echo.out.receiver]
+        }
+        prometheus.echo "out" { }"#;
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--stability.level=experimental"];
+    let gateway = Gateway::start(directory.path(), configuration, &flags)
+        .await
+        .unwrap();
+    let headline = format!("The target is healthy. Matching data {ARRIVES}");
+    search_until(&gateway, "__meta_team=checkout", &headline).await;
+}
