@@ -6,7 +6,7 @@ use protos::{Attribute, LogRecord, Metric, Span, resources};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{GroupSums, GroupTotals, aggregation::decode_labels};
-use crate::batch::{Payload, SERVICE_NAME, Signal};
+use crate::batch::{Payload, SERVICE_NAME, Signal, TENANT_LABEL};
 
 /// The resource attribute that identifies the service.
 const SERVICE_ATTRIBUTE: &str = "service.name";
@@ -129,7 +129,9 @@ fn measure(payload: &Payload, is_detailed: bool) -> GroupSums {
                 let (label, service) = labels.service().unwrap_or((SERVICE_NAME, ""));
                 totals.add(UsageDimension::Service(label), service, items, bytes);
                 if is_detailed {
-                    totals.labels(labels.iter(), items);
+                    // The tenant is sent as a header.
+                    let sent = labels.iter().filter(|(name, _)| *name != TENANT_LABEL);
+                    totals.labels(sent, items);
                 }
             }
         }
