@@ -10,7 +10,7 @@ use ui::{DataOutcome, DataVerdict, ScrapedTarget};
 use super::{
     StallReason, component_id, missing_routes::DataRoutes, missing_verdicts::find_verdicts,
 };
-use crate::{app::App, label_sets::DataSearch, selector::DataSelector};
+use crate::{app::App, label_sets::DataSearch, ledger::is_transfer, selector::DataSelector};
 
 /// Returns the outcomes of the data that matches a selector, or comes from one of `targets`.
 pub(super) async fn search_data(
@@ -82,7 +82,10 @@ pub(super) fn count_losses(app: &App) -> BTreeMap<(String, String), u64> {
     let mut losses = BTreeMap::new();
     for account in app.services().ledger().accounts() {
         for (outcome, reasons) in [("dropped", &account.dropped), ("refused", &account.refused)] {
-            for (reason, items) in reasons.iter().filter(|(_, items)| **items > 0) {
+            for (reason, items) in reasons
+                .iter()
+                .filter(|(reason, items)| **items > 0 && !is_transfer(reason))
+            {
                 let description = format!("{outcome} {} ({reason})", account.signal);
                 *losses
                     .entry((component_id(&account.component).to_owned(), description))
