@@ -42,7 +42,16 @@ pub(super) fn list(
         }
     }
     problems.extend(targets_down(view));
-    problems.extend(warnings(ProblemKind::BadInput, input_errors));
+    let refused = view.states.refusal_messages();
+    for mut problem in warnings(ProblemKind::BadInput, input_errors) {
+        // The error was written for the client, in the present tense, and can outlast its cause.
+        if refused.iter().any(|it| it.reason == problem.id.subject) {
+            let error = &problem.message;
+            problem.message = format!("refused data in the last two minutes; last error: {error}");
+            problem.since = None;
+        }
+        problems.push(problem);
+    }
     problems.extend(warnings(
         ProblemKind::NoMatch,
         first_states(view, StateKind::NoMatch),
