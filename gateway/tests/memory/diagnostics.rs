@@ -58,8 +58,13 @@ async fn diagnostics_do_not_copy_all_targets() {
         ),
         (
             "/component/prometheus.scrape.test",
-            "first 200 of 2,000 rows",
+            "1 to 200 of 2,000 rows",
         ),
+        (
+            "/component/prometheus.scrape.test?page=10",
+            "1,801 to 2,000 of 2,000 rows",
+        ),
+        ("/live/discovery.relabel.test?page=2", "1,001 to 2,000 of"),
         (
             "/component/prometheus.scrape.test?q=value-999",
             "instance=value-999",

@@ -106,7 +106,7 @@ async fn cluster_lists_members_with_and_without_a_commit() {
     let run = tokio::task::spawn_blocking(move || capture(&mut command));
     let (_, table) = run.await.unwrap();
     for version in [format!("{VERSION}+{COMMIT}"), "0.1.0".to_owned()] {
-        assert!(page.contains(&format!("<td>{version}</td>")), "{page}");
+        assert!(page.contains(&format!(">{version}</td>")), "{page}");
         assert!(table.contains(&format!(" {version} ")), "{table}");
     }
     old.stop().await;
