@@ -100,7 +100,7 @@ tenant-faults:      binaries  ; $(LOADTEST) faults tenants --gateway $(CORTEN) $
 tenant-idle:        optimised ; $(PYTHON) $(E2E)/tenants/idle.py $(CORTEN) $(ARGS)
 tenants:            binaries  ; $(LOADTEST) tenants --gateway $(CORTEN) $(ARGS)
 tier-prometheus:    tested    ; $(E2E)/prometheus/run $(TESTED) tier
-ui:                 tested    ; $(E2E)/ui/run $(TESTED) $(PICTURES)
+ui:                 tested    ; $(E2E)/ui/run $(TESTED) "$(PICTURES)" $(ARGS)
 upstream-exporters: tested    ; $(E2E)/exporters_compare/run-upstream $(TESTED) $(TOOLS) $(ARGS)
 $(FAULTS):          binaries  ; $(LOADTEST) faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
 
