@@ -48,7 +48,7 @@ pub trait Destination: Send + Sync + 'static {
         false
     }
 
-    /// Whether OTLP logs may go to Loki, which reports the error of only one stream in a request.
+    /// Whether logs may go to Loki, which reports the error of only one stream in a request.
     fn may_be_loki(&self) -> bool {
         false
     }

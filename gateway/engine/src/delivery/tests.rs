@@ -9,6 +9,7 @@ mod dispatch;
 mod idle;
 mod latency;
 mod named_lines;
+mod old_streams;
 mod outage;
 mod removed;
 mod simulation;

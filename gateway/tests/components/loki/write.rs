@@ -200,8 +200,11 @@ async fn request_with_an_unnamed_rejected_line_is_kept_and_not_resent() {
     loki.set(ResponseMode::Strict);
     let gateway =
         ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
-    let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","one"],["2","poison"],["3","three"]]},
-        {"stream":{"job":"b"},"values":[["4","four"]]}]}"#;
+    let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["NOW1","one"],["NOW2","poison"],["NOW3","three"]]},
+        {"stream":{"job":"b"},"values":[["NOW4","four"]]}]}"#;
+    // Old streams would not share a request.
+    let now = jiff::Timestamp::now().as_nanosecond() / 10;
+    let body = body.replace("NOW", &now.to_string());
     let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(response.0, StatusCode::NO_CONTENT);
     loki.until_lines(3).await;

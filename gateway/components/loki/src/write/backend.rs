@@ -114,6 +114,10 @@ impl Destination for LokiBackend {
         Box::pin(self.attempt(request))
     }
 
+    fn may_be_loki(&self) -> bool {
+        true
+    }
+
     fn timeout(&self) -> Option<Duration> {
         Some(self.timeout)
     }

@@ -7,6 +7,7 @@ mod halving;
 mod histograms;
 mod isolation;
 mod itemized;
+mod old_streams;
 pub(super) mod progress;
 mod rejection;
 pub(crate) mod request_sender;

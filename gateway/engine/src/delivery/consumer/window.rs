@@ -12,11 +12,13 @@ pub(in crate::delivery) mod order;
 mod rebuild;
 pub(super) mod request_builder;
 pub(super) mod shards;
+mod stream_bodies;
 mod time_order;
 
 use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
 
 use hashbrown::HashMap;
+use protos::Signal;
 use tokio::time::Instant;
 
 pub(super) use self::merging::OpenBatch;
@@ -290,9 +292,14 @@ impl<'a> RequestWindow<'a> {
 
         let request = &mut self.requests[index];
         request.batch = None;
-        let WindowBody::Loaded(body) = &request.body else {
+        let WindowBody::Loaded(body) = &mut request.body else {
             return None;
         };
+        // Concurrent requests need these timestamps anyway, so this saves a decompression.
+        if self.format == PayloadFormat::Otlp(Signal::Logs) && self.consumer.separates_old_streams()
+        {
+            body.lines_from = request.keys.oldest_time();
+        }
         let in_flight = WindowBody::InFlight(body.record_positions());
         match std::mem::replace(&mut request.body, in_flight) {
             WindowBody::Loaded(request) => Some(*request),

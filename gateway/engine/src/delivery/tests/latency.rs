@@ -205,7 +205,9 @@ impl Destination for ResourceCounter {
 }
 
 fn line_of_resource(resource: u32, codec: Codec) -> wal::Record {
-    let mut message = ExportLogsServiceRequest::decode(logs([1])).unwrap();
+    // Old resources would not share a request.
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    let mut message = ExportLogsServiceRequest::decode(logs([now])).unwrap();
     let own = message.resource_logs[0].resource.get_or_insert_default();
     own.dropped_attributes_count = resource;
     let plain = Bytes::from(message.encode_to_vec());

@@ -86,6 +86,7 @@ impl QueueConsumer {
         progress.since.get_or_insert_with(Instant::now);
         self.unmark_recovered_streams(request);
         self.divert_held_origins(request, progress);
+        self.separate_old_streams(request, progress);
 
         let sent = sender.send(request, progress).boxed().await;
         drop(permit);

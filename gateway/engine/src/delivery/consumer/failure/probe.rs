@@ -311,6 +311,7 @@ impl QueueConsumer {
         request.ensure_order(&mut saved);
         let held = self.take_far_ahead(&request, &mut saved);
         self.divert_held_origins(&request, &mut saved);
+        self.separate_old_streams(&request, &mut saved);
         sender.separate_streams(&request, &mut saved);
 
         let (mut progress, sub, response) = loop {

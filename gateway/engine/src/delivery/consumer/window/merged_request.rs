@@ -7,12 +7,13 @@ use std::{
     num::NonZeroU64,
     ops::Range,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::time_order::TimeOrderCheck;
+use super::{stream_bodies::StreamBodies, time_order::TimeOrderCheck};
 use crate::{
     batch::{Codec, CodecError, MergeSettings, OtlpFrame, index_cache, offload},
     delivery::{
@@ -45,6 +46,10 @@ pub(crate) struct MergedRequest {
     has_late_samples: bool,
     /// The items per part and the bodies of the parts, if it exceeds the maximum number of items.
     chunks: OnceLock<(u64, Vec<Bytes>)>,
+    /// Set if its streams are sent one by one.
+    streams: OnceLock<StreamBodies>,
+    /// A time since the Unix epoch that no log line precedes. Zero if the lines were not read.
+    pub(crate) lines_from: Duration,
 }
 
 /// A record that may be merged into one of several requests.
@@ -128,6 +133,8 @@ impl MergedRequest {
             time_order: TimeOrderCheck::default(),
             has_late_samples: false,
             chunks: OnceLock::new(),
+            streams: OnceLock::new(),
+            lines_from: Duration::ZERO,
         })
     }
 
@@ -339,6 +346,13 @@ impl MergedRequest {
         Ok(())
     }
 
+    /// Prepares the selection of single streams from a request of logs.
+    pub(crate) fn prepare_streams(&self) {
+        if let Some(streams) = StreamBodies::read(self) {
+            self.streams.get_or_init(|| streams);
+        }
+    }
+
     /// The prepared part that has exactly these items.
     fn chunk(&self, items: &Range<u64>) -> Option<Bytes> {
         let (size, chunks) = self.chunks.get()?;
@@ -352,6 +366,9 @@ impl MergedRequest {
 
     /// The uncompressed body of these items, which must be ascending.
     pub(crate) fn select(&self, items: &[u64]) -> Result<Bytes, CodecError> {
+        if let Some(streams) = self.streams.get() {
+            return Ok(streams.select(self.payload_format, items));
+        }
         let mut bodies = Vec::new();
         for (record, span) in self.spans() {
             let own = items_within(items, &span);

@@ -84,6 +84,13 @@ impl OrderKeys {
         })
     }
 
+    /// The oldest timestamp, or the maximum if there is none.
+    pub(super) fn oldest_time(&mut self) -> Duration {
+        self.read_times();
+        let oldest = self.times.0.values().map(|(oldest, _)| *oldest).min();
+        oldest.unwrap_or(Duration::MAX)
+    }
+
     /// Frees the frames and keeps their timestamps. The hashes must have been taken.
     pub(super) fn release_frames(&mut self) {
         self.read_times();
