@@ -132,7 +132,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "otelcol.exporter.awss3",
-        "the partition is the time of acceptance instead of upload, and `sumo_ic` is not supported",
+        "the partition is the time of each item instead of the upload, and `sumo_ic` is not supported",
     ),
     (
         "otelcol.exporter.file",

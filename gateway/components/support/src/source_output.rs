@@ -6,7 +6,7 @@ use engine::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
         MemoryReservation, Payload, QueueRole, Refusal, RefusalKind, RequestMetadata, Tenant,
-        TenantSource,
+        TenantSource, USERNAME_KEY,
     },
     graph::{ComponentContext, Fanout, ReadAttempt, ReadPass},
     ingest::{AcceptedBatch, Intake},
@@ -39,6 +39,8 @@ pub struct SourceOutput {
     services: Services,
     /// Set if the tenancy policy applies to the source.
     tenant: Option<Tenant>,
+    /// The metadata of batches that do not get the default tenant.
+    metadata: RequestMetadata,
     /// Whether the policy also applies without `tenant`, if it has a default tenant.
     uses_default_tenant: bool,
     /// See [`BatchContext::source_batch_items`].
@@ -131,6 +133,7 @@ impl SourceOutput {
             outputs: outputs.into(),
             services: ctx.services().clone(),
             tenant: None,
+            metadata: RequestMetadata::default(),
             uses_default_tenant: false,
             batch_items: 0,
             last_queued: Arc::default(),
@@ -171,6 +174,16 @@ impl SourceOutput {
         Self {
             tenant: Some(tenant),
             ..self.clone()
+        }
+    }
+
+    /// Like [`Self::for_tenant`], and also makes the tenant the user name, which exporters can forward.
+    #[must_use]
+    pub fn for_stored_tenant(&self, tenant: Tenant) -> Self {
+        let user = (USERNAME_KEY.to_owned(), tenant.bare_name().to_owned());
+        Self {
+            metadata: RequestMetadata::new([user]),
+            ..self.for_tenant(tenant)
         }
     }
 
@@ -356,7 +369,10 @@ impl SourceOutput {
 
         let context = BatchContext {
             tenant: tenant.unwrap_or_default(),
-            metadata: RequestMetadata::new(source),
+            metadata: source.map_or_else(
+                || self.metadata.clone(),
+                |pair| RequestMetadata::new([pair]),
+            ),
             reservation: attached.reservation.clone(),
             is_combined: !may_wait,
             source_batch_items: self.batch_items,

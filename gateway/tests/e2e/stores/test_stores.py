@@ -21,6 +21,7 @@ from harness import (
     JVM,
     RETRY,
     SIGNALS,
+    START,
     TOOLS,
     StoreTest,
     attributes,
@@ -392,7 +393,7 @@ class ExporterTest(StoreTest):
             urllib.request.urlopen(request, timeout=60).close()
 
         for marshaler, compression in ("otlp_json", "gzip"), ("otlp_proto", "none"):
-            start = datetime.datetime.now(datetime.UTC)
+            start = datetime.datetime.fromtimestamp(START / 1e9, datetime.UTC)
             location = f'endpoint = "{url}"', 's3_bucket = "archive"', f's3_prefix = "{marshaler}"'
             uploader = block("s3_uploader", *location, f'compression = "{compression}"', 'storage_class = "STANDARD_IA"')
             batch = block("sending_queue", block("batch", "min_size = 40", "max_size = 40"))

@@ -21,7 +21,7 @@ use crate::tenant::{TaggingDestination, TenantTagger};
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct DeliveryBlocks {
     /// A resource attribute to set to the tenant, replacing any value that the client sent. By
-    /// default, the tenant is not stored. Specific to Corten.
+    /// default, the data does not contain the tenant. Specific to Corten.
     #[attr(default)]
     pub(crate) tenant_attribute: String,
     /// Retries of failed requests.
@@ -49,6 +49,9 @@ pub(crate) trait ExporterArguments:
 
     /// Whether the output has a place for `tenant_attribute`.
     const STORES_TENANT: bool = true;
+
+    /// Whether the backend records the tenant without `tenant_attribute`.
+    const RECORDS_TENANT: bool = false;
 
     /// The signals that the backend can store.
     const SIGNALS: &'static [Signal] = &Signal::ALL;
@@ -131,7 +134,7 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
             };
         }
         TenantRole::omits_unless(
-            !arguments.delivery().tenant_attribute.is_empty(),
+            A::RECORDS_TENANT || !arguments.delivery().tenant_attribute.is_empty(),
             "set tenant_attribute",
         )
     }

@@ -1,5 +1,6 @@
 //! The layout of an archive in S3, and the client that the exporter and the receiver share.
 
+pub mod item_time;
 pub mod object_id;
 
 use std::time::Duration;
@@ -36,6 +37,17 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The default concurrency of an exporter.
 const IDLE_CONNECTIONS: usize = 10;
+
+/// The object metadata with the tenant, including the mark of a local one. Archives contain this name
+/// and the following ones, so they must not change.
+pub const TENANT_METADATA: &str = "x-amz-meta-corten-tenant";
+
+/// The object metadata that marks an object as filed under the times of its items.
+pub const ITEM_TIME_METADATA: (&str, &str) = ("x-amz-meta-corten-partitioned-by", "item-time");
+
+/// The directory for objects whose items belong to many partitions. Query engines such as Spark skip
+/// a name with an underscore, where they would fail to parse another as a partition.
+const UNPARTITIONED: &str = "_unpartitioned";
 
 /// The location of an archive.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -166,13 +178,22 @@ impl S3Archive {
         })
     }
 
-    /// The start of the keys for this time, up to the name of the signal.
-    pub fn key_prefix(&self, directory: &str, time: Timestamp) -> String {
+    /// The start of the keys for this Unix second, up to the name of the signal.
+    pub fn key_prefix(&self, directory: &str, second: u64) -> String {
+        let time = Timestamp::from_second(second.cast_signed()).unwrap_or(Timestamp::MAX);
         let time = time.to_zoned(self.zone.clone());
-        let path = format!(
+        self.prefix_in(&format!(
             "{directory}/{}",
             time.strftime(&self.arguments.s3_partition_format)
-        );
+        ))
+    }
+
+    /// The start of the keys of objects that span many partitions, up to the name of the signal.
+    pub fn unpartitioned_prefix(&self, directory: &str) -> String {
+        self.prefix_in(&format!("{directory}/{UNPARTITIONED}"))
+    }
+
+    fn prefix_in(&self, path: &str) -> String {
         let segments = path
             .split('/')
             .filter(|segment| !matches!(*segment, "" | "." | ".."));
@@ -253,9 +274,10 @@ mod tests {
         let text = "s3_bucket = \"b\"\nendpoint = \"s3.example\"\ns3_partition_timezone = \"UTC\"\nfile_prefix = \"f\"";
         let archive = S3Archive::new(&support::testing::decode(text).unwrap(), true).unwrap();
         assert_eq!(
-            archive.key_prefix("/a/../b/", Timestamp::UNIX_EPOCH),
+            archive.key_prefix("/a/../b/", 0),
             "a/b/year=1970/month=01/day=01/hour=00/minute=00/f"
         );
+        assert_eq!(archive.unpartitioned_prefix("/a/"), "a/_unpartitioned/f");
         assert_eq!(
             archive.url("logs", "a=1/b c", &[]).unwrap(),
             "http://logs.s3.example/a%3D1/b%20c"

@@ -73,8 +73,8 @@ fn warning_follows_evaluated_arguments_through_modules() {
     }
 }
 
-/// The exporters that need no setting, because they pass the tenant on or have no backend.
-const KEEP_THE_TENANT: [&str; 3] = ["debug", "loki", "prometheus"];
+/// The exporters that need no setting, because they record the tenant, pass it on or have no backend.
+const KEEP_THE_TENANT: [&str; 4] = ["awss3", "debug", "loki", "prometheus"];
 
 #[test]
 fn every_exporter_in_the_registry_keeps_the_tenant_or_warns() {

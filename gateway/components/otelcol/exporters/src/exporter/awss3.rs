@@ -1,10 +1,18 @@
 //! Archives telemetry as objects in Amazon S3 or a compatible service.
 //!
-//! Each batch becomes the object `PREFIX/PARTITION/SIGNAL_ID.FORMAT`. The partition is the time at
-//! which Corten accepted the batch's oldest data, so an outage does not change it. By default, a
-//! batch waits up to 5 seconds for more data. Credentials are looked up as in the AWS SDKs.
+//! A batch becomes one object `PREFIX/PARTITION/SIGNAL_ID.FORMAT` for each partition of its items' own
+//! times: a log record's time or else its observed time, a data point's time, or a span's start. An
+//! item without a time gets that at which Corten accepted its batch. By default, a batch waits up to 5
+//! seconds for more data. Credentials are looked up as in the AWS SDKs.
 //!
-//! IDs sort by that time. A retry has the same ID, so it replaces the object instead of adding a copy.
+//! If a batch spans over 64 partitions, those with the fewest items share the object
+//! `PREFIX/_unpartitioned/SIGNAL_FIRST-LAST_ID.FORMAT`, whose name has the Unix seconds of its oldest and
+//! newest item. `otelcol.receiver.awss3` always searches that directory, and other readers must too.
+//!
+//! An object has the data of one tenant, whose name is in the metadata `x-amz-meta-corten-tenant`.
+//!
+//! IDs sort by the time of acceptance. A retry has the same ID, so it replaces the object instead of
+//! adding a copy.
 //!
 //! ```alloy
 //! otelcol.exporter.awss3 "default" {
@@ -17,31 +25,36 @@
 //! }
 //! ```
 
-use std::time::Duration;
+mod objects;
+
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use data_encoding::BASE64;
 use engine::{
-    batch::{Codec, MemoryBudget, MergeSettings, offload},
+    batch::{Codec, MemoryBudget, MergeSettings, Tenant, offload},
     delivery::{BackendAddress, DeliveryVerdict, Destination, ExportRequest, SendFuture},
     graph::{ComponentContext, ComponentError},
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header::CONTENT_ENCODING};
-use jiff::Timestamp;
 use md5::{Digest, Md5};
 use otelcol_shared::{
     blocks::limit,
     request::http_request,
-    s3::{ArchiveArguments, S3Archive, is_bucket_name, object_id},
+    s3::{
+        ArchiveArguments, ITEM_TIME_METADATA, S3Archive, TENANT_METADATA, is_bucket_name,
+        item_time::{item_seconds, unpartitioned_name},
+        object_id,
+    },
 };
 use protos::{LogRecord, Signal};
-use support::clock;
 use uuid::Uuid;
 
+use self::objects::{PLAN_BYTES_PER_ITEM, PlannedObject, fingerprint, plan_objects};
 use crate::{
     http_client::header_value,
     item::working_memory,
-    outcomes::{AttemptOutcomes, busy, is_deferred},
+    outcomes::{AttemptOutcomes, busy, is_deferred, not_translated},
     partition::{by_resource, otlp_json, string_attribute},
     queued::{DeliveryBlocks, ExporterArguments},
     s3_response::check_upload,
@@ -50,6 +63,8 @@ use crate::{
 
 /// S3's limit.
 const KEY_BYTES_MAX: usize = 1024;
+
+const INVALID_LOCATION: &str = "the bucket name is invalid, or the key is longer than 1024 bytes";
 
 /// Arguments of `otelcol.exporter.awss3`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -153,9 +168,9 @@ impl ObjectFormat {
         }
     }
 
-    fn encode(self, signal: Signal, request: Vec<u8>) -> Result<Vec<u8>, DeliveryVerdict> {
+    fn encode(self, signal: Signal, request: Bytes) -> Result<Bytes, DeliveryVerdict> {
         match self {
-            Self::OtlpJson => otlp_json(signal, &request),
+            Self::OtlpJson => otlp_json(signal, &request).map(Bytes::from),
             Self::OtlpProto => Ok(request),
             Self::Body if signal == Signal::Logs => {
                 let mut lines = Vec::new();
@@ -164,7 +179,7 @@ impl ObjectFormat {
                     lines.extend_from_slice(LogRecord::new(record).body().to_text().as_bytes());
                     lines.push(b'\n');
                 }
-                Ok(lines)
+                Ok(lines.into())
             }
             Self::Body => Err(DeliveryVerdict::rejected(
                 "unsupported",
@@ -197,6 +212,8 @@ impl ExporterArguments for Arguments {
         wait_milliseconds: 5000,
     });
 
+    const RECORDS_TENANT: bool = true;
+
     fn delivery(&self) -> &DeliveryBlocks {
         &self.delivery
     }
@@ -212,6 +229,8 @@ impl ExporterArguments for Arguments {
     fn backend(&self, ctx: &ComponentContext) -> Result<S3Backend, ComponentError> {
         let uploader = &self.s3_uploader;
         let mut headers = HeaderMap::new();
+        let (name, value) = ITEM_TIME_METADATA;
+        headers.insert(name, HeaderValue::from_static(value));
         // Sending a default would need more permissions, and not every service supports these.
         for (header, argument, value, default) in [
             ("x-amz-acl", "acl", &uploader.acl, "private"),
@@ -265,42 +284,63 @@ impl S3Backend {
             )
         })?;
 
-        let time = Timestamp::try_from(request.accepted_at).unwrap_or_else(|_| clock::timestamp());
+        memory
+            .reserve(PLAN_BYTES_PER_ITEM * request.items as usize)
+            .map_err(not_translated)?;
+
+        let accepted = request.accepted_at.duration_since(UNIX_EPOCH);
+        let accepted = accepted.unwrap_or_default().as_secs();
         let mut outcomes = AttemptOutcomes::default();
         let mut groups = groups.into_iter();
-        while let Some(((bucket, prefix), group)) = groups.next() {
-            let claim = self.write_ids.claim(&request, &group.body);
-            let Some(url) =
-                self.new_object(bucket.as_ref(), prefix.as_ref(), signal, time, claim.id)
-            else {
-                for item in group.items {
-                    outcomes.reject(
-                        item,
-                        "invalid",
-                        Some("the bucket name is invalid, or the key is longer than 1024 bytes"),
-                    );
-                }
-                continue;
+        'groups: while let Some(((bucket, prefix), group)) = groups.next() {
+            let body = Bytes::from(group.body);
+            let numbers = group.items;
+            let items_of = |object: PlannedObject| -> Vec<u64> {
+                object.indexes.iter().map(|index| numbers[*index]).collect()
             };
-            match self.upload(url, signal, group.body).await {
-                Ok(()) => claim.confirm(),
-                Err(verdict) if is_deferred(&verdict) => outcomes.fail(group.items, verdict),
-                Err(verdict) => {
-                    let unsent = groups.flat_map(|(_, group)| group.items);
-                    outcomes.fail(group.items.into_iter().chain(unsent), verdict);
-                    break;
+            let seconds = item_seconds(signal, &body, accepted);
+            let objects = plan_objects(&seconds, |second| self.archive.key_prefix("", second));
+
+            let mut objects = objects.into_iter();
+            while let Some(object) = objects.next() {
+                // Each object repeats the resources, so only one is built at a time.
+                let content = object.select(signal, &body, numbers.len());
+                let claim = self
+                    .write_ids
+                    .claim(&request, &fingerprint(signal, &content));
+                let Some(url) =
+                    self.object_url(bucket.as_ref(), prefix.as_ref(), signal, &object, claim.id)
+                else {
+                    for item in items_of(object) {
+                        outcomes.reject(item, "invalid", Some(INVALID_LOCATION));
+                    }
+                    continue;
+                };
+
+                let upload = self.upload(url, signal, &request.tenant, content);
+                let Err(verdict) = upload.await else {
+                    claim.confirm();
+                    continue;
+                };
+                let failed = std::iter::once(object).chain(objects).flat_map(items_of);
+                if is_deferred(&verdict) {
+                    outcomes.fail(failed, verdict);
+                    continue 'groups;
                 }
+                let unsent = groups.flat_map(|(_, group)| group.items);
+                outcomes.fail(failed.chain(unsent), verdict);
+                break 'groups;
             }
         }
         Ok(outcomes.into_verdict(request.items))
     }
 
-    fn new_object(
+    fn object_url(
         &self,
         bucket: Option<&String>,
         prefix: Option<&String>,
         signal: Signal,
-        time: Timestamp,
+        object: &PlannedObject,
         id: Uuid,
     ) -> Option<Uri> {
         let uploader = &self.arguments.s3_uploader;
@@ -318,10 +358,13 @@ impl S3Backend {
         let format = self.arguments.marshaler.format.extension();
         let (_, compression) = uploader.compression.codec_and_extension();
 
-        let key = format!(
-            "{}{signal}_{id}.{format}{compression}",
-            self.archive.key_prefix(&directory, time)
-        );
+        let start = if object.is_unpartitioned {
+            let name = unpartitioned_name(signal, &object.seconds);
+            self.archive.unpartitioned_prefix(&directory) + &name
+        } else {
+            self.archive.key_prefix(&directory, *object.seconds.start()) + signal.as_str()
+        };
+        let key = format!("{start}_{id}.{format}{compression}");
         let is_valid = is_bucket_name(bucket) && key.len() <= KEY_BYTES_MAX;
         self.archive
             .url(bucket, &key, &[])
@@ -333,7 +376,8 @@ impl S3Backend {
         &self,
         url: Uri,
         signal: Signal,
-        request: Vec<u8>,
+        tenant: &Tenant,
+        request: Bytes,
     ) -> Result<(), DeliveryVerdict> {
         let format = self.arguments.marshaler.format;
         let (codec, _) = self.arguments.s3_uploader.compression.codec_and_extension();
@@ -345,17 +389,23 @@ impl S3Backend {
         });
         let (checksum, body): (String, Bytes) = encoded.await.map_err(busy)??;
         // A bucket with Object Lock requires a checksum.
-        let mut covered = vec![("content-md5", checksum.as_str())];
-        for (name, value) in &self.headers {
+        let mut own_headers = self.headers.clone();
+        own_headers.insert(
+            "content-md5",
+            HeaderValue::from_str(&checksum).map_err(busy)?,
+        );
+        if !tenant.is_none() {
+            let name = HeaderValue::from_str(tenant.as_str()).map_err(busy)?;
+            own_headers.insert(TENANT_METADATA, name);
+        }
+
+        let mut covered = Vec::new();
+        for (name, value) in &own_headers {
             covered.push((name.as_str(), value.to_str().unwrap_or_default()));
         }
         let signature = self.archive.signer.sign_put(&url, &covered, &body).await;
         let mut headers = signature.map_err(|error| DeliveryVerdict::unready(error.to_string()))?;
-        headers.extend(self.headers.clone());
-        headers.insert(
-            "content-md5",
-            HeaderValue::from_str(&checksum).map_err(busy)?,
-        );
+        headers.extend(own_headers);
         let request = http_request(Method::PUT, url, headers, body);
         let response = self
             .archive

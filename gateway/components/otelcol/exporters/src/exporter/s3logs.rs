@@ -5,6 +5,8 @@
 //! time of the upload in UTC. `%{index}` needs `s3:GetObject` and `s3:ListBucket`. Uploads are
 //! conditional, so they do not replace an object. To archive OTLP, use `otelcol.exporter.awss3`.
 //!
+//! An object has the lines of one tenant, whose name is in the metadata `x-amz-meta-corten-tenant`.
+//!
 //! With `%{index}` or `%{uuid_flush}`, and without `%{hms_slice}`, a retry recognises the object that
 //! an earlier attempt stored, and does not add a copy.
 //!
@@ -34,7 +36,7 @@ use md5::{Digest, Md5};
 use otelcol_shared::{
     blocks::limit,
     request::http_request,
-    s3::{ArchiveArguments, S3Archive},
+    s3::{ArchiveArguments, S3Archive, TENANT_METADATA},
 };
 use protos::Signal;
 use support::clock;
@@ -306,6 +308,7 @@ impl S3LogStore {
             ("content-type", arguments.content_type.as_str()),
             ("if-none-match", "*"),
             ("x-amz-acl", arguments.acl.as_str()),
+            (TENANT_METADATA, request.tenant.as_str()),
             (WRITE_ID_HEADER, id.as_str()),
             ("x-amz-storage-class", arguments.storage_class.as_str()),
         ];

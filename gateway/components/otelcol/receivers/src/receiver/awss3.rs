@@ -6,8 +6,13 @@
 //! Changing the range, the location or the signals starts a new replay. Each node of a cluster reads
 //! the whole range, so run it on one node.
 //!
-//! The range selects partitions, which hold data by the time of its arrival, not by its timestamps.
-//! To bring Loki entries back, see [Restore logs from an archive](../process/restore-logs.md).
+//! The range selects whole partitions. Their items in the directory `_unpartitioned` are read last; an
+//! object there that needs an `encoding` is forwarded whole. Each object returns to the tenant that it
+//! records, to which the `tenancy` block applies. To bring Loki entries back, see
+//! [Restore logs from an archive](../process/restore-logs.md).
+//!
+//! The Collector, and Corten up to 0.3.0, file data by the time of its arrival instead of its own, and
+//! record no tenant. Their archives need a wider range, and the replay logs a warning.
 //!
 //! Objects are read in the order of the time in their ID, or of their upload if the ID is random.
 //!
@@ -41,19 +46,26 @@
 mod download;
 mod format;
 mod pieces;
+mod unpartitioned;
 
-use std::{collections::HashSet, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    ops::Range,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use engine::{
-    batch::MetricUnit,
+    batch::{MetricUnit, Tenant},
     graph::{self, ComponentContext, ComponentError, Health, TenantRole},
 };
+use http::HeaderMap;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use otelcol_shared::{
     OutputBlock,
     handler::{AuthHandler, LogDecoder},
     output::SignalRouter,
-    s3::{ArchiveArguments, S3Archive},
+    s3::{ArchiveArguments, ITEM_TIME_METADATA, S3Archive, TENANT_METADATA},
 };
 use protos::Signal;
 use support::{
@@ -65,7 +77,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use self::{download::DownloadError, format::ObjectFormat, pieces::PieceReader};
+use self::{
+    download::{DownloadError, permanent},
+    format::ObjectFormat,
+    pieces::PieceReader,
+};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -74,7 +90,8 @@ const NAME_ORDER_SEED: u64 = 0;
 const TIME_ORDER_SEED: u64 = 1;
 
 /// The numbers of a position: the second of the partition, the hash of the last complete object, the
-/// number of skipped objects, and the hash and the forwarded units of an incomplete object.
+/// number of skipped objects, and the hash and the forwarded units of an incomplete object. The end of
+/// the range is the second of the unpartitioned objects.
 const POSITION_NAMES: [&str; 5] = [
     "partition",
     "object",
@@ -134,6 +151,7 @@ pub(crate) struct Component {
     /// In Unix seconds.
     range: Range<u64>,
     outputs: SignalRouter,
+    arrival_warning: Once,
     ctx: ComponentContext,
 }
 
@@ -168,6 +186,7 @@ impl graph::Component for Component {
             archive: S3Archive::new(&arguments.s3downloader.archive, false)?,
             outputs: arguments.output.outputs(&ctx),
             range,
+            arrival_warning: Once::new(),
             ctx,
         })
     }
@@ -191,9 +210,8 @@ impl graph::Component for Component {
 
 impl Component {
     fn partition(&self, second: u64) -> String {
-        let time = Timestamp::from_second(second.cast_signed()).unwrap_or(Timestamp::MAX);
         self.archive
-            .key_prefix(&self.archive.arguments.s3_prefix, time)
+            .key_prefix(&self.archive.arguments.s3_prefix, second)
     }
 
     /// Identifies the replay to which a stored position belongs.
@@ -239,18 +257,15 @@ impl Component {
         while second < self.range.end {
             let prefix = self.partition(second);
             if visited.insert(xxh3_64(prefix.as_bytes())) {
-                while let Err(error) = self.read_partition(&prefix, second, &position).await {
-                    let message = format!("failed to read {prefix:?}; retrying: {error}");
-                    tracing::warn!(component = %self.ctx.id(), "{message}");
-                    self.ctx.report(Health::unhealthy(message));
-                    sleep(RETRY_INTERVAL).await;
-                }
-                self.ctx
-                    .report(Health::healthy(format!("replayed {prefix:?}")));
+                self.replay_partition(&prefix, second, &position).await;
             }
             second += step - second % step;
             tokio::task::coop::consume_budget().await;
         }
+        let directory = &self.archive.arguments.s3_prefix;
+        let prefix = self.archive.unpartitioned_prefix(directory);
+        self.replay_partition(&prefix, self.range.end, &position)
+            .await;
 
         let health = match position.get() {
             None => {
@@ -270,6 +285,18 @@ impl Component {
         tracing::info!(component = %self.ctx.id(), "{}", health.message);
         self.ctx.report(health);
         Ok(())
+    }
+
+    /// Reads a partition, and retries until that succeeds.
+    async fn replay_partition(&self, prefix: &str, second: u64, position: &TargetPosition<5>) {
+        while let Err(error) = self.read_partition(prefix, second, position).await {
+            let message = format!("failed to read {prefix:?}; retrying: {error}");
+            tracing::warn!(component = %self.ctx.id(), "{message}");
+            self.ctx.report(Health::unhealthy(message));
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.ctx
+            .report(Health::healthy(format!("replayed {prefix:?}")));
     }
 
     /// Forwards the objects that follow the stored position.
@@ -292,6 +319,9 @@ impl Component {
             let Some(signal) = Signal::ALL.into_iter().find(is_wanted) else {
                 continue;
             };
+            if second == self.range.end && !self.may_overlap(name) {
+                continue;
+            }
 
             let object = xxh3_64_with_seed(key.as_bytes(), seed);
             match self
@@ -330,12 +360,24 @@ impl Component {
 
         let format = ObjectFormat::from_key(key, signal, &self.decoders)?;
         let budget = self.ctx.services().memory();
-        let chunks = download::get(&self.archive, key, &[], budget).await?;
+        let (metadata, chunks) = download::get(&self.archive, key, &[], budget).await?;
+        if !metadata.contains_key(ITEM_TIME_METADATA.0) {
+            self.warn_of_arrival_time(key);
+        }
+        let output = SourceOutput::to(&self.ctx, outputs.clone());
+        let output = match stored_tenant(&metadata)? {
+            tenant if tenant.is_none() => output.for_default_tenant(),
+            tenant => output.for_stored_tenant(tenant),
+        };
+
+        let has_other_partitions = second == self.range.end && format.is_otlp();
         let mut pieces = PieceReader::new(chunks, format, forwarded, may_split, budget);
-        let output = SourceOutput::to(&self.ctx, outputs.clone()).for_default_tenant();
         let mut is_refused = false;
         loop {
-            let piece = pieces.next_piece().await?;
+            let mut piece = pieces.next_piece().await?;
+            if has_other_partitions {
+                piece.payload = piece.payload.and_then(|all| self.select_range(key, &all));
+            }
             let end = piece.end;
             let position_after = |is_refused: bool| {
                 let skipped = skipped + u64::from(is_refused);
@@ -364,6 +406,24 @@ impl Component {
             }
         }
     }
+
+    fn warn_of_arrival_time(&self, key: &str) {
+        self.arrival_warning.call_once(|| {
+            tracing::warn!(
+                component = %self.ctx.id(),
+                %key,
+                "the archive has objects that are filed by their time of arrival, so the replay \
+                 misses items that arrived outside its range; widen the range by the longest delay"
+            );
+        });
+    }
+}
+
+/// The tenant in an object's metadata. An invalid name must not fall back to the default tenant.
+fn stored_tenant(metadata: &HeaderMap) -> Result<Tenant, DownloadError> {
+    let name = metadata.get(TENANT_METADATA).map(|name| name.as_bytes());
+    Tenant::new(&String::from_utf8_lossy(name.unwrap_or_default()))
+        .map_err(|error| permanent(format!("its {TENANT_METADATA} is invalid: {error}")))
 }
 
 /// Returns the keys that follow the one with the hash `last`, and the seed for their hashes.
@@ -386,6 +446,20 @@ fn skip_replayed(mut keys: Vec<String>, last: u64) -> (Vec<String>, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_tenant_stays_local_and_must_be_valid() {
+        let read = |name: &'static str| {
+            let mut metadata = HeaderMap::new();
+            metadata.insert(TENANT_METADATA, http::HeaderValue::from_static(name));
+            stored_tenant(&metadata)
+        };
+
+        assert!(stored_tenant(&HeaderMap::new()).unwrap().is_none());
+        assert_eq!(read("shop").unwrap().header_value(), Some("shop"));
+        assert!(read("(local)shop").unwrap().is_local());
+        assert!(matches!(read("a/b"), Err(DownloadError::Permanent(_))));
+    }
 
     #[test]
     fn partition_continues_in_the_order_in_which_it_started() {

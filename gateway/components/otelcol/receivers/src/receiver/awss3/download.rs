@@ -8,7 +8,7 @@ use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use http::Method;
+use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
 use otelcol_shared::{
     request::http_request,
@@ -98,7 +98,7 @@ pub(super) async fn list_keys(
         let mut query = vec![("list-type", "2"), ("prefix", prefix)];
         query.extend(token.as_deref().map(|token| ("continuation-token", token)));
         let mut memory = WorkingMemory::new(budget, &BatchContext::default());
-        let chunks = get(archive, "", &query, budget).await?;
+        let (_, chunks) = get(archive, "", &query, budget).await?;
         let body = read_all(chunks, &mut memory).await?;
         let page: ListingPage = quick_xml::de::from_reader(&body[..])
             .map_err(|error| retryable(format!("invalid object listing: {error}")))?;
@@ -116,13 +116,14 @@ pub(super) async fn list_keys(
     }
 }
 
-/// Starts the download of an object, or of a listing if `key` is empty.
+/// Starts the download of an object, or of a listing if `key` is empty. Returns the response's
+/// headers and body.
 pub(super) async fn get(
     archive: &S3Archive,
     key: &str,
     query: &[(&str, &str)],
     budget: &MemoryBudget,
-) -> Result<BodyChunks, DownloadError> {
+) -> Result<(HeaderMap, BodyChunks), DownloadError> {
     let url = archive
         .url(&archive.arguments.s3_bucket, key, query)
         .map_err(permanent)?;
@@ -140,8 +141,9 @@ pub(super) async fn get(
         .map_err(timed_out)?
         .map_err(retryable)?;
 
-    let status = response.status();
-    let chunks = stream::try_unfold(response.into_body(), |mut body| async move {
+    let (head, body) = response.into_parts();
+    let status = head.status;
+    let chunks = stream::try_unfold(body, |mut body| async move {
         let frame = timeout(READ_TIMEOUT, body.frame())
             .await
             .map_err(timed_out)?;
@@ -150,7 +152,7 @@ pub(super) async fn get(
     })
     .boxed();
     if status.is_success() {
-        return Ok(chunks);
+        return Ok((head.headers, chunks));
     }
 
     let mut memory = WorkingMemory::new(budget, &BatchContext::default());

@@ -73,6 +73,11 @@ impl ObjectFormat {
         })
     }
 
+    /// Whether the items have the times under which the exporter has filed them.
+    pub(super) fn is_otlp(&self) -> bool {
+        !matches!(self.encoding, ObjectEncoding::Logs(_))
+    }
+
     /// Passes the whole object to `pieces`.
     pub(super) fn decode(&self, body: impl Read, pieces: &mut PieceBuilder) -> io::Result<()> {
         let mut body = BufReader::with_capacity(BUFFER_BYTES, body);
