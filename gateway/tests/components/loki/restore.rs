@@ -19,15 +19,29 @@ use test_support::{
 
 const ARCHIVE: &str = include_str!("../../../../examples/restore-logs/archive.alloy");
 const RESTORE: &str = include_str!("../../../../examples/restore-logs/restore.alloy");
+const RESTORE_WITH_MARGINS: &str =
+    include_str!("../../../../examples/restore-logs/restore-with-margins.alloy");
+
+/// The edit to a restore from an archive that has all lines, and not only the overflow.
+const WHOLE_ARCHIVE: (&str, &str) = (
+    "[otelcol.processor.attributes.overflow.input]",
+    "[otelcol.exporter.loki.archive.input]",
+);
+
+const ARRIVAL_WARNING: &str = "filed by their time of arrival";
 
 const SECOND: i64 = 1_000_000_000;
+const MINUTE: i64 = 60 * SECOND;
 
 /// Half of Loki's default `max_chunk_age`: how far a line may be behind the newest of its stream, and
 /// the length of a time shard.
 const WINDOW: i64 = 3600 * SECOND;
 
+/// An object's metadata and content.
+type StoredObject = (HeaderMap, Bytes);
+
 /// The objects of a bucket, by an empty string and their key.
-type Bucket = MockStore<Bytes>;
+type Bucket = MockStore<StoredObject>;
 
 async fn start_bucket() -> (Bucket, String) {
     async fn list(
@@ -41,11 +55,23 @@ async fn start_bucket() -> (Bucket, String) {
             .collect();
         format!("<ListBucketResult><IsTruncated>false</IsTruncated>{contents}</ListBucketResult>")
     }
-    async fn download(State(bucket): State<Bucket>, UrlPath(key): UrlPath<String>) -> Bytes {
+    async fn download(State(bucket): State<Bucket>, UrlPath(key): UrlPath<String>) -> StoredObject {
         bucket.stream("", &key).remove(0)
     }
-    async fn upload(State(bucket): State<Bucket>, UrlPath(key): UrlPath<String>, body: Bytes) {
-        bucket.lock().taken.insert((String::new(), key), vec![body]);
+    async fn upload(
+        State(bucket): State<Bucket>,
+        UrlPath(key): UrlPath<String>,
+        headers: HeaderMap,
+        body: Bytes,
+    ) {
+        let mut metadata = HeaderMap::new();
+        for (name, value) in &headers {
+            if name.as_str().starts_with("x-amz-meta-") {
+                metadata.insert(name, value.clone());
+            }
+        }
+        let object = vec![(metadata, body)];
+        bucket.lock().taken.insert((String::new(), key), object);
     }
     let routes = Router::new()
         .route("/logs", get(list))
@@ -54,8 +80,8 @@ async fn start_bucket() -> (Bucket, String) {
     Bucket::serve(routes).await
 }
 
-/// Starts a Loki that rejects lines that are too far behind. Its time sharding is on, except in
-/// [`ResponseMode::Strict`].
+/// Starts a Loki that rejects lines that are too far behind, and reports only the last stream of a
+/// request. Its time sharding is on, except in [`ResponseMode::Strict`].
 async fn start_loki() -> (Loki, String) {
     async fn push(
         State(loki): State<Loki>,
@@ -72,6 +98,7 @@ async fn start_loki() -> (Loki, String) {
 
         let mut response = (StatusCode::NO_CONTENT, "");
         for stream in protos::loki::streams(&request) {
+            response = (StatusCode::NO_CONTENT, "");
             let key = (tenant.clone().unwrap_or_default(), text(stream.labels()));
             let stored = state.taken.entry(key).or_default();
             let newest = stored.iter().map(|(time, ..)| *time).max();
@@ -135,7 +162,7 @@ struct ArchivingGateway {
     api: String,
     bucket: (Bucket, String),
     loki: (Loki, String),
-    /// The start of the current second, in Unix nanoseconds.
+    /// The start of the current minute, in Unix nanoseconds.
     start: i64,
     _directory: tempfile::TempDir,
 }
@@ -154,7 +181,7 @@ impl ArchivingGateway {
             api: format!("127.0.0.1:{port}"),
             bucket,
             loki,
-            start: Timestamp::now().as_second() * SECOND,
+            start: Timestamp::now().as_second() / 60 * MINUTE,
             _directory: directory,
         }
     }
@@ -181,39 +208,60 @@ impl ArchivingGateway {
     /// Stops the gateway once it has delivered everything. Returns its Loki, and the archive.
     async fn finish(self) -> (Loki, FinishedArchive) {
         self.gateway.end().await.unwrap();
+        assert!(!self.bucket.0.names().is_empty(), "nothing was archived");
         let archive = FinishedArchive {
+            objects: self.bucket.0,
             bucket: self.bucket.1,
             start: self.start,
+            example: RESTORE,
         };
-        assert!(!self.bucket.0.names().is_empty(), "nothing was archived");
         (self.loki.0, archive)
     }
 }
 
 struct FinishedArchive {
+    objects: Bucket,
     bucket: String,
+    /// The start of the hour to restore, in Unix nanoseconds.
     start: i64,
+    example: &'static str,
 }
 
 impl FinishedArchive {
-    /// Runs `restore.alloy` for the hour from the archive's start, until it has delivered everything.
-    async fn restore(&self, loki: &str, replacements: &[(&str, &str)]) {
+    /// Makes the objects look like those of a Collector.
+    fn remove_metadata(&self) {
+        for (metadata, _) in self.objects.lock().taken.values_mut().flatten() {
+            metadata.clear();
+        }
+    }
+
+    /// Runs the example until it has delivered everything, and returns its log.
+    async fn restore(&self, loki: &str, replacements: &[(&str, &str)]) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let gateway = self.replay(directory.path(), loki, replacements).await;
+        let log = gateway.log();
+        gateway.end().await.unwrap();
+        log
+    }
+
+    /// Runs the example until it has read the archive.
+    async fn replay(&self, directory: &Path, loki: &str, replacements: &[(&str, &str)]) -> Gateway {
         let start = Timestamp::from_nanosecond(self.start.into()).unwrap();
         let at = |minutes| (start + SignedDuration::from_mins(minutes)).to_string();
         let text = edit(
-            &edit(RESTORE, replacements),
+            &edit(self.example, replacements),
             &[
-                ("2026-01-01T09:55:00Z", &at(-5)),
                 ("2026-01-01T10:00:00Z", &at(0)),
                 ("2026-01-01T11:00:00Z", &at(60)),
-                ("2026-01-01T11:05:00Z", &at(65)),
             ],
         );
-        let directory = tempfile::tempdir().unwrap();
-        let gateway = run(directory.path(), &text, &self.bucket, loki).await;
+        let text = text
+            .replace("2026-01-01T09:55:00Z", &at(-5))
+            .replace("2026-01-01T11:05:00Z", &at(65));
+        let gateway = run(directory, &text, &self.bucket, loki).await;
         let page = "/api/v0/web/components/otelcol.receiver.awss3.archive";
         gateway.until(page, "replay is complete").await.unwrap();
-        gateway.end().await.unwrap();
+        gateway
     }
 }
 
@@ -275,8 +323,9 @@ async fn assert_restored_exactly(entries: &[(&str, Metadata)], replacements: &[(
     );
 
     let (restored, address) = start_loki().await;
-    archive.restore(&address, &[]).await;
+    let log = archive.restore(&address, &[WHOLE_ARCHIVE]).await;
     assert_eq!(contents(&restored), contents(&direct), "{replacements:?}");
+    assert!(!log.contains(ARRIVAL_WARNING), "{log}");
 }
 
 #[tokio::test]
@@ -337,6 +386,96 @@ async fn only_the_range_is_restored_and_old_lines_need_time_sharding() {
 }
 
 #[tokio::test]
+async fn late_and_scattered_lines_are_each_restored_in_their_own_range() {
+    let archiving = ArchivingGateway::start_copying(&[]).await;
+    let first = archiving.start - 200 * MINUTE;
+    let mut writer = Writer::default();
+    for minute in 0..100 {
+        writer.entry(first + minute * MINUTE, "line", [].into_iter());
+    }
+    writer.end_stream(r#"{app="shop"}"#);
+    archiving.push("team-a", writer).await;
+    let is_uploaded = |bucket: &Bucket| bucket.names().len() >= 65;
+    archiving.bucket.0.until(is_uploaded).await;
+    let (_, mut archive) = archiving.finish().await;
+
+    let keys = archive.objects.names();
+    let is_unpartitioned = |key: &str| key.starts_with("overflow/_unpartitioned/logs_");
+    let unpartitioned = keys.iter().filter(|(_, key)| is_unpartitioned(key));
+    assert_eq!((keys.len(), unpartitioned.count()), (65, 1), "{keys:?}");
+
+    for (start, expected) in [(-30, 0..30), (30, 30..90), (90, 90..100)] {
+        let (loki, address) = start_loki().await;
+        archive.start = first + start * MINUTE;
+        archive.restore(&address, &[]).await;
+        let entries = contents(&loki).into_iter();
+        let minutes = entries.map(|(_, (time, ..))| (time - first) / MINUTE);
+        assert_eq!(Vec::from_iter(minutes), Vec::from_iter(expected));
+    }
+}
+
+#[tokio::test]
+async fn restored_lines_that_loki_rejects_are_not_counted_as_delivered() {
+    let archiving = ArchivingGateway::start_copying(&[]).await;
+    let (now, first) = (archiving.start, archiving.start - 3 * WINDOW);
+    let streams = ["a", "b", "c", "d", "e"].map(|app| format!("{{app={app:?}}}"));
+    let mut writer = Writer::default();
+    for labels in &streams {
+        for offset in 0..20 {
+            writer.entry(first + offset, "line", [].into_iter());
+        }
+        writer.end_stream(labels);
+    }
+    archiving.push("team-a", writer).await;
+    let (_, mut archive) = archiving.finish().await;
+    archive.start = first;
+
+    // The last stream has ended, so Loki accepts its lines.
+    let (loki, address) = start_loki().await;
+    loki.set(ResponseMode::Strict);
+    for labels in &streams[..4] {
+        let stream = ("team-a".to_owned(), labels.clone());
+        let live = (now, "live".to_owned(), Vec::new());
+        loki.lock().taken.insert(stream, vec![live]);
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = archive.replay(directory.path(), &address, &[]).await;
+    for row in [
+        r#"outcome="dead_lettered",reason="too_far_behind"} 80"#,
+        r#"outcome="delivered",reason=""} 20"#,
+    ] {
+        gateway.until("/metrics", row).await.unwrap();
+    }
+    assert_eq!(loki.lines(), 4 + 20);
+}
+
+#[tokio::test]
+async fn archive_without_metadata_is_restored_with_margins_and_a_warning() {
+    let tagging = (
+        "s3_uploader {",
+        "tenant_attribute = \"corten.tenant\"\ns3_uploader {",
+    );
+    let archiving = ArchivingGateway::start_copying(&[tagging]).await;
+    for tenant in ["team-a", "team-b"] {
+        let mut writer = Writer::default();
+        writer.entry(archiving.start, tenant, [].into_iter());
+        writer.end_stream(r#"{app="shop"}"#);
+        archiving.push(tenant, writer).await;
+    }
+    let (direct, mut archive) = archiving.finish().await;
+    archive.example = RESTORE_WITH_MARGINS;
+
+    for warnings in [0, 1] {
+        let (restored, address) = start_loki().await;
+        let log = archive.restore(&address, &[WHOLE_ARCHIVE]).await;
+        assert_eq!(contents(&restored), contents(&direct));
+        assert_eq!(log.matches(ARRIVAL_WARNING).count(), warnings, "{log}");
+        archive.remove_metadata();
+    }
+}
+
+#[tokio::test]
 async fn stream_label_cannot_choose_the_tenant_of_restored_lines() {
     let archiving = ArchivingGateway::start_copying(&[]).await;
     let mut writer = Writer::default();
@@ -347,15 +486,21 @@ async fn stream_label_cannot_choose_the_tenant_of_restored_lines() {
 
     // The records still have the label `__tenant_id__`, which any OTLP client could imitate.
     let (loki, address) = start_loki().await;
-    let skip_tenant = (
-        "[otelcol.processor.tenant.archive.input]",
-        "[otelcol.exporter.loki.archive.input]",
-    );
-    archive.restore(&address, &[skip_tenant]).await;
+    archive.remove_metadata();
+    archive.restore(&address, &[]).await;
     assert_eq!(
         loki.names(),
         [(String::new(), r#"{app="shop"}"#.to_owned())]
     );
+}
+
+/// The result of the query in "Reduce cost", which adds up the sample rates.
+fn count_by_sample_rates(loki: &Loki) -> u64 {
+    let rates = contents(loki).into_iter().map(|(_, (_, _, metadata))| {
+        let rate = metadata.into_iter().find(|(name, _)| name == "sample_rate");
+        rate.map_or(1, |(_, value)| value.parse::<u64>().unwrap())
+    });
+    rates.sum()
 }
 
 #[tokio::test]
@@ -384,8 +529,10 @@ async fn restoring_adds_the_overflow_to_the_kept_lines() {
     let address = archiving.loki.1.clone();
     let (loki, archive) = archiving.finish().await;
     assert!(loki.lines() < sent.len());
+    let count = count_by_sample_rates(&loki);
 
     archive.restore(&address, &[]).await;
+    assert_eq!(count_by_sample_rates(&loki), count);
     let mut stored = contents(&loki);
     for (_, (_, _, metadata)) in &mut stored {
         metadata.retain(|(name, _)| name != "sample_rate");
@@ -396,11 +543,16 @@ async fn restoring_adds_the_overflow_to_the_kept_lines() {
 
 /// Sends one OTLP record with the login `team-a`, to `outputs`. Checks that a second Loki gets from the
 /// archive what the first one got directly.
-async fn assert_otlp_restored(outputs: &str, restore: &[(&str, &str)]) {
+async fn assert_otlp_restored(outputs: &str, is_tenant: bool, restore: &[(&str, &str)]) {
     let port = free_port();
+    let (binding, header, stored) = if is_tenant {
+        ("users_are_tenants = true", "team-a", "team-a")
+    } else {
+        ("", "", "(local)team-a")
+    };
     let source = format!(
         "otelcol.auth.basic \"users\" {{
-            users_are_tenants = true
+            {binding}
             htpasswd {{ inline = \"team-a:key\" }}
         }}
         otelcol.receiver.otlp \"in\" {{
@@ -428,22 +580,32 @@ async fn assert_otlp_restored(outputs: &str, restore: &[(&str, &str)]) {
     let response = http_request(&address, Method::POST, "/v1/logs", &headers, request);
     assert_eq!(response.await.unwrap().0, 200);
     let (direct, archive) = archiving.finish().await;
-    assert_eq!(direct.names()[0].0, "team-a");
+    assert_eq!(direct.names()[0].0, header);
+    let (_, key) = archive.objects.names().remove(0);
+    let (metadata, _) = archive.objects.stream("", &key).remove(0);
+    assert_eq!(metadata["x-amz-meta-corten-tenant"], stored);
 
     let (restored, address) = start_loki().await;
-    archive.restore(&address, restore).await;
+    let replacements = [&[WHOLE_ARCHIVE], restore].concat();
+    archive.restore(&address, &replacements).await;
     assert_eq!(contents(&restored), contents(&direct));
 }
 
 #[tokio::test]
 async fn otlp_records_are_restored_through_their_own_exporter() {
     let outputs = "otelcol.exporter.loki.kept.input, otelcol.exporter.awss3.archive.input";
-    assert_otlp_restored(outputs, &[("restore_entries = true", "")]).await;
-    assert_otlp_restored(outputs, &[]).await;
+    assert_otlp_restored(outputs, true, &[("restore_entries = true", "")]).await;
+    assert_otlp_restored(outputs, true, &[]).await;
+}
+
+#[tokio::test]
+async fn local_tenant_stays_local_after_a_restore() {
+    let outputs = "otelcol.exporter.loki.kept.input, otelcol.exporter.awss3.archive.input";
+    assert_otlp_restored(outputs, false, &[]).await;
 }
 
 #[tokio::test]
 async fn login_still_outranks_tenant_id_after_a_restore() {
     let outputs = "otelcol.exporter.loki.kept.input, otelcol.exporter.loki.entries.input";
-    assert_otlp_restored(outputs, &[("url =", "tenant_id = \"other\"\nurl =")]).await;
+    assert_otlp_restored(outputs, true, &[("url =", "tenant_id = \"other\"\nurl =")]).await;
 }
