@@ -67,8 +67,6 @@ pub struct StagedWrites {
     pub roles: Vec<(wal::Queue, QueueRole)>,
     /// The queues whose policy is [`OnFull::Block`] or [`OnFull::DropNewest`].
     pub policies: Vec<(wal::Queue, OnFull)>,
-    /// The queue of each append that is [dropped if it is full](StagedWrites::droppable_when_full).
-    pub droppable: Vec<wal::Queue>,
     /// The ranges of `appends` that hold only part of the batch, or data derived from it.
     pub subsets: Vec<Range<usize>>,
     /// Guards by which components know that a commit for them is still in flight.
@@ -119,7 +117,6 @@ impl StagedWrites {
         let shift = |subset: Range<usize>| subset.start + offset..subset.end + offset;
         self.subsets.extend(other.subsets.into_iter().map(shift));
         self.policies.extend(other.policies);
-        self.droppable.extend(other.droppable);
         self.appends.extend(other.appends);
         self.blocks_on_overflow |= other.blocks_on_overflow;
         self.rejected = self.rejected.max(other.rejected);
@@ -148,17 +145,6 @@ impl StagedWrites {
     pub fn with_role(mut self, role: &QueueRole) -> Self {
         let queues = self.appends.iter().map(|(queue, _)| queue.clone());
         self.roles.extend(queues.map(|queue| (queue, role.clone())));
-        self
-    }
-
-    /// Makes [`OnFull::DropNewest`] the default policy for these writes, so that their destinations
-    /// do not hold up the rest of the batch.
-    #[must_use]
-    pub fn droppable_when_full(mut self) -> Self {
-        let queues = self.appends.iter().map(|(queue, _)| queue);
-        // The journal of a component has no queue key, and must not miss a record.
-        let queues = queues.filter(|queue| QueueKey::parse(queue.name()).is_some());
-        self.droppable = queues.cloned().collect();
         self
     }
 
@@ -224,22 +210,7 @@ impl StagedWrites {
     /// The policy of a queue, if it is [`OnFull::Block`] or [`OnFull::DropNewest`].
     pub fn policy(&self, name: &str) -> Option<OnFull> {
         let entry = self.policies.iter().find(|(queue, _)| queue.name() == name);
-        let configured = entry.map(|(_, policy)| *policy);
-        configured.or_else(|| self.is_droppable(name).then_some(OnFull::DropNewest))
-    }
-
-    /// A queue that also gets other records of the batch must not miss those.
-    fn is_droppable(&self, name: &str) -> bool {
-        let droppable = self
-            .droppable
-            .iter()
-            .filter(|queue| queue.name() == name)
-            .count();
-        let appends = self
-            .appends
-            .iter()
-            .filter(|(queue, _)| queue.name() == name);
-        droppable > 0 && droppable >= appends.count()
+        entry.map(|(_, policy)| *policy)
     }
 
     fn role(&self, name: &str) -> Option<&QueueRole> {

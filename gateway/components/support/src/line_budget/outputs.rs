@@ -3,15 +3,11 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{
-        Batch, BatchContext, Consumer, Payload, Refusal, RefusalCause, RefusalKind, Signal,
-        StagedWrites,
-    },
+    batch::{Batch, BatchContext, Consumer, Payload, Refusal, Signal, StagedWrites},
     graph::{ComponentContext, Fanout},
 };
 
 use super::DROP_REASON;
-use crate::rate_limited_log::RateLimitedLog;
 
 /// The two outputs of a budget.
 #[derive(Debug)]
@@ -20,7 +16,6 @@ pub struct BudgetOutputs {
     kept: Fanout,
     /// Empty if lines over the budget are dropped.
     overflow: Fanout,
-    failures: RateLimitedLog,
 }
 
 impl BudgetOutputs {
@@ -30,7 +25,6 @@ impl BudgetOutputs {
             component: ctx.id().clone(),
             kept,
             overflow,
-            failures: RateLimitedLog::for_component(ctx),
         }
     }
 
@@ -48,7 +42,7 @@ impl BudgetOutputs {
     /// [`BudgetOutputs::has_overflow`].
     ///
     /// # Errors
-    /// If the kept lines are refused, or the overflow is refused for a reason that a retry resolves.
+    /// If either output refuses its lines.
     pub async fn forward(
         &self,
         context: BatchContext,
@@ -65,37 +59,18 @@ impl BudgetOutputs {
             staged.add_part(self.kept.consume(batch(kept)).await?);
         }
 
-        let mut reason = DROP_REASON;
-        if let Some(overflow) = overflow.filter(|overflow| !overflow.is_empty()) {
-            match self.overflow.consume(batch(overflow)).await {
-                Ok(archived) => {
-                    staged.add_part(archived.droppable_when_full());
-                    return Ok(staged);
-                }
-                Err(refusal) if is_resolved_by_retry(&refusal) => return Err(refusal),
-                Err(refusal) => {
-                    reason = refusal.reason;
-                    let message =
-                        format_args!("dropping lines that overflow_to refused: {refusal}");
-                    self.failures.warn(&self.component, reason, message);
-                }
+        match overflow.filter(|overflow| !overflow.is_empty()) {
+            Some(overflow) => staged.add_part(self.overflow.consume(batch(overflow)).await?),
+            None => {
+                staged.effects.dropped(
+                    &self.component,
+                    Signal::Logs,
+                    &context.tenant,
+                    DROP_REASON,
+                    excess_lines,
+                );
             }
         }
-        staged.effects.dropped(
-            &self.component,
-            Signal::Logs,
-            &context.tenant,
-            reason,
-            excess_lines,
-        );
         Ok(staged)
     }
-}
-
-/// An archive that is full or misconfigured must not hold up the kept lines. Other refusals, as for
-/// memory or during a reload, pass soon, and the sender retries or splits the whole batch.
-fn is_resolved_by_retry(refusal: &Refusal) -> bool {
-    let lasts =
-        refusal.has_cause(RefusalCause::WalFull) || refusal.has_cause(RefusalCause::NoConsumer);
-    (refusal.is_retryable() || refusal.kind == RefusalKind::TooLarge) && !lasts
 }

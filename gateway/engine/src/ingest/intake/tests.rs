@@ -230,13 +230,8 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
 
     let mut all = staged("kept");
     all.mark_as_subset();
-    all.add_part(staged("archive").droppable_when_full());
-    assert!(all.may_miss("archive/logs/", &[]) && !all.may_miss("kept/logs/", &[]));
     all.add_part(staged("archive"));
-    assert!(
-        !all.may_miss("archive/logs/", &[]),
-        "another branch needs it"
-    );
+    assert!(!all.may_miss("archive/logs/", &[]) && !all.may_miss("kept/logs/", &[]));
     services.wal().clone().close();
 }
 
