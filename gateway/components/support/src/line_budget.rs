@@ -45,8 +45,8 @@ pub struct BudgetArguments {
     /// stands for. An existing one is multiplied.
     #[attr(default = true)]
     add_sample_rate: bool,
-    /// Bytes of lines per second to keep for each tenant, in the whole cluster. The tenant limit
-    /// `log_budget_bytes_per_second` overrides it.
+    /// Bytes per second to keep for each tenant, in the whole cluster. A line counts with its
+    /// attributes or structured metadata. The tenant limit `log_budget_bytes_per_second` overrides it.
     #[attr]
     bytes_per_second: ByteSize,
     /// `enforce` thins the lines. `observe` changes nothing, and reports what would be thinned.

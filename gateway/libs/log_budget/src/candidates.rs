@@ -10,18 +10,23 @@ use crate::{
     tally::charged_bytes,
 };
 
+/// The seed with which the tail sampler derives `rv` from a trace ID.
+const SAMPLER_SEED: u64 = 0x7276;
+
 /// A line in either data model.
 #[derive(Debug)]
 pub struct LogLine<'a> {
     /// The line or body.
     pub text: &'a str,
+    /// The attributes or structured metadata, with arrays and maps as JSON.
+    pub attributes: &'a [(&'a str, Cow<'a, str>)],
     /// The size that was given to [`LineTally::add`].
     pub bytes: usize,
     /// The timestamp in Unix nanoseconds, or 0.
     pub time: i64,
-    /// The level that accompanies the line. A higher one in the text replaces it.
+    /// The level that accompanies the line. A higher one in the text or attributes replaces it.
     pub level: Option<LogLevel>,
-    /// The trace ID in hexadecimal. Without one, it is read from the text.
+    /// The trace ID in hexadecimal. Without one, it is read from the attributes or the text.
     pub trace_id: Option<Cow<'a, str>>,
     /// The line's `sample_rate` so far, or 1.
     pub sample_rate: f64,
@@ -44,7 +49,7 @@ pub struct Candidates {
     pub(crate) lines: Vec<Candidate>,
     /// The text of each line's pattern.
     pub(crate) texts: String,
-    salt: u64,
+    pub(crate) salt: u64,
 }
 
 impl Candidates {
@@ -86,6 +91,7 @@ impl Candidates {
         };
         if !line.is_exempt {
             let mut parsed = ParsedLine::new(line.text);
+            parsed.add_attributes(line.attributes);
             // The journal and container runtimes give all output of a process one level.
             parsed.level = line.level.max(parsed.level);
             candidate.pattern = Some(LinePattern::new(&parsed, &mut self.texts));
@@ -93,9 +99,18 @@ impl Candidates {
             // A second budget on the line's path must not select by the hash that the line has
             // passed already. That one has either another size, or has set a sample rate.
             let seed = self.salt ^ line.sample_rate.to_bits();
-            let trace_id = line.trace_id.as_deref().or(parsed.trace_id.as_deref());
+            let trace_seed = if line.sample_rate > 1.0 {
+                seed
+            } else {
+                SAMPLER_SEED
+            };
+            let trace_id = line.trace_id.as_deref().filter(|id| is_valid_trace_id(id));
+            let trace_id = trace_id.or(parsed.trace_id.as_deref());
             candidate.randomness = match trace_id.filter(|id| is_valid_trace_id(id)) {
-                Some(id) => xxh3_64_with_seed(id.as_bytes(), seed),
+                Some(id) => match u128::from_str_radix(id, 16) {
+                    Ok(number) => xxh3_64_with_seed(&number.to_be_bytes(), trace_seed),
+                    Err(_) => xxh3_64_with_seed(id.as_bytes(), trace_seed),
+                },
                 None => {
                     let place =
                         (line.time.cast_unsigned()).rotate_left(32) ^ self.lines.len() as u64;

@@ -9,13 +9,17 @@
 //!
 //! No sample rate depends on the hash that selects the line, so the rates add up to the input.
 
+mod arrivals;
+mod bucket;
 mod candidates;
 mod fair_share;
 mod gossip;
+mod line_seconds;
 mod pattern;
 mod pattern_table;
 mod seconds;
 mod selection;
+mod service_rates;
 mod snapshot;
 mod tally;
 mod tenant;
@@ -26,7 +30,7 @@ mod word_counts;
 
 pub use candidates::{Candidates, LogLine};
 pub use fair_share::find_level;
-pub use gossip::{BudgetKey, NodeDemand, PeerDemand};
+pub use gossip::{BudgetKey, NodeDemand, PeerDemand, PeerReports};
 pub use pattern::{LEVEL_KEYS, LogLevel, TRACE_KEYS};
 pub use selection::{LineSelection, Verdict};
 pub use snapshot::{PatternUsage, ServiceUsage};

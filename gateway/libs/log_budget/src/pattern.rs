@@ -1,10 +1,13 @@
-//! The pattern of a line: its level and the words of its message, without the parts that vary.
+//! The pattern of a line: its level and the words of its message and exception, without the parts
+//! that vary.
 //!
 //! It depends on that line alone, so all nodes agree, also after a restart. A name cannot be told
 //! from a word, and splits a message into many patterns, which the pattern table then groups.
 
+mod exception;
 mod formats;
 mod level;
+mod stack_trace;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -20,8 +23,13 @@ pub use self::{
     level::LogLevel,
 };
 
-/// Further words are ignored. This reaches the exception in a stack trace.
-pub(crate) const WORDS_MAX: usize = 64;
+/// Further words of a message are ignored.
+const MESSAGE_WORDS_MAX: usize = 64;
+
+/// The words that each of two causes has in addition, so that a long message does not hide them.
+const CAUSE_WORDS: usize = 32;
+
+pub(crate) const WORDS_MAX: usize = MESSAGE_WORDS_MAX + 2 * CAUSE_WORDS;
 
 /// A level further into the line is an ordinary word.
 const LEVEL_WORDS_MAX: usize = 12;
@@ -44,23 +52,29 @@ impl LinePattern {
     pub(crate) fn new(line: &ParsedLine<'_>, texts: &mut String) -> Self {
         let start = texts.len();
         let mut level = line.level;
-        let mut words = Vec::with_capacity(WORDS_MAX);
-        let mut previous_character = 0;
-        for token in MessageTokens::new(&line.message, line.is_record) {
-            write_token(texts, start, token);
-            let (MessageToken::Word(word) | MessageToken::Character(word)) = token else {
-                continue;
-            };
-            if level.is_none() && words.len() < LEVEL_WORDS_MAX {
-                level = LogLevel::from_word(word);
-            }
-            // Names and messages share most single characters, but few pairs.
-            let hash = xxh3_64(word.as_bytes()) as u32;
-            let is_character = matches!(token, MessageToken::Character(_));
-            words.push(hash ^ if is_character { previous_character } else { 0 });
-            previous_character = if is_character { hash.rotate_left(7) } else { 0 };
-            if words.len() == WORDS_MAX {
-                break;
+        let mut words = Vec::with_capacity(MESSAGE_WORDS_MAX);
+        for (part, is_record, words_max) in [
+            (&*line.message, line.is_record, MESSAGE_WORDS_MAX),
+            (line.causes.first.as_str(), false, WORDS_MAX - CAUSE_WORDS),
+            (line.causes.last.as_str(), false, WORDS_MAX),
+        ] {
+            let mut previous_character = 0;
+            for token in MessageTokens::new(part, is_record) {
+                write_token(texts, start, token);
+                let (MessageToken::Word(word) | MessageToken::Character(word)) = token else {
+                    continue;
+                };
+                if level.is_none() && words.len() < LEVEL_WORDS_MAX {
+                    level = LogLevel::from_word(word);
+                }
+                // Names and messages share most single characters, but few pairs.
+                let hash = xxh3_64(word.as_bytes()) as u32;
+                let is_character = matches!(token, MessageToken::Character(_));
+                words.push(hash ^ if is_character { previous_character } else { 0 });
+                previous_character = if is_character { hash.rotate_left(7) } else { 0 };
+                if words.len() == words_max {
+                    break;
+                }
             }
         }
 

@@ -1,16 +1,34 @@
-//! Amounts by the Unix second to which they belong.
+//! Amounts by the second of their arrival, and the rates that follow from them.
 
 /// The length of a burst that passes, and the period over which rates are averaged.
 pub(crate) const WINDOW_SECONDS: i64 = 5;
 
-/// Lines that are older pass, and are not counted.
-pub(crate) const AGE_SECONDS_MAX: i64 = 60;
+/// The longest interval between a sender's batches that is taken for steady traffic.
+pub(crate) const INTERVAL_SECONDS_MAX: i64 = 60;
 
-/// Covers the oldest line that is counted, and the window before it.
-pub(crate) type MinuteRing = SecondRing<{ (AGE_SECONDS_MAX + WINDOW_SECONDS + 2) as usize }>;
+/// Covers the longest interval, and the window before it.
+pub(crate) type MinuteRing = SecondRing<{ (INTERVAL_SECONDS_MAX + WINDOW_SECONDS + 2) as usize }>;
 
 /// Covers the current second, and the window before it.
 pub(crate) type WindowRing = SecondRing<{ (WINDOW_SECONDS + 1) as usize }>;
+
+/// Bytes by Unix second.
+pub(crate) trait SecondAmounts {
+    /// Returns 0 for a second that is unknown or forgotten.
+    fn get(&self, second: i64) -> f64;
+
+    /// The average over the window before `second`.
+    fn rate_before(&self, second: i64) -> f64 {
+        let window = second - WINDOW_SECONDS..second;
+        window.map(|second| self.get(second)).sum::<f64>() / WINDOW_SECONDS as f64
+    }
+
+    /// The average up to `second`. That second may be incomplete, so it can only raise the result.
+    fn rate_at(&self, second: i64) -> f64 {
+        let gain = self.get(second) - self.get(second - WINDOW_SECONDS);
+        self.rate_before(second) + gain.max(0.0) / WINDOW_SECONDS as f64
+    }
+}
 
 /// One amount for each of the `N` seconds up to the newest one that was written.
 #[derive(Debug)]
@@ -37,45 +55,48 @@ impl<const N: usize> SecondRing<N> {
         (0..N as i64).contains(&(self.newest - second))
     }
 
-    pub(crate) fn get(&self, second: i64) -> f64 {
+    /// `amount` is negative for a refund. Has no effect on a second that is no longer covered.
+    pub(crate) fn add(&mut self, second: i64, amount: f64) {
+        for new in (self.newest + 1).max(second - N as i64)..=second {
+            self.amounts[Self::index(new)] = 0.0;
+        }
+        self.newest = self.newest.max(second);
+        if self.contains(second) {
+            let sum = &mut self.amounts[Self::index(second)];
+            *sum = (*sum + amount).max(0.0);
+        }
+    }
+}
+
+impl<const N: usize> SecondAmounts for SecondRing<N> {
+    fn get(&self, second: i64) -> f64 {
         if self.contains(second) {
             self.amounts[Self::index(second)]
         } else {
             0.0
         }
     }
+}
 
-    /// Has no effect on a second that is no longer covered.
-    pub(crate) fn set(&mut self, second: i64, amount: f64) {
-        for new in (self.newest + 1).max(second - N as i64)..=second {
-            self.amounts[Self::index(new)] = 0.0;
+/// The highest recent value of a measurement.
+#[derive(Debug, Default)]
+pub(crate) struct HeldPeak {
+    pub(crate) value: f64,
+    /// The second of arrival after which any value replaces it.
+    pub(crate) until: i64,
+}
+
+impl HeldPeak {
+    /// Returns whether `value` is the new peak, which is then held for `hold_seconds`.
+    pub(crate) fn record(&mut self, value: f64, now: i64, hold_seconds: i64) -> bool {
+        /// Steady traffic varies a little, and must renew its peak before that expires.
+        const RENEWAL: f64 = 0.9;
+
+        let is_peak = value >= RENEWAL * self.value || now > self.until;
+        if is_peak {
+            self.value = value;
+            self.until = now + hold_seconds;
         }
-        self.newest = self.newest.max(second);
-        if self.contains(second) {
-            self.amounts[Self::index(second)] = amount;
-        }
-    }
-
-    /// `amount` is negative for a refund.
-    pub(crate) fn add(&mut self, second: i64, amount: f64) {
-        self.set(second, (self.get(second) + amount).max(0.0));
-    }
-
-    /// The average over the window before `second`.
-    pub(crate) fn rate_before(&self, second: i64) -> f64 {
-        let window = second - WINDOW_SECONDS..second;
-        window.map(|second| self.get(second)).sum::<f64>() / WINDOW_SECONDS as f64
-    }
-
-    /// The average up to `second`. That second may be incomplete, so it can only raise the result.
-    pub(crate) fn rate_at(&self, second: i64) -> f64 {
-        let gain = self.get(second) - self.get(second - WINDOW_SECONDS);
-        self.rate_before(second) + gain.max(0.0) / WINDOW_SECONDS as f64
-    }
-
-    /// The largest amount of `second` and the window before it.
-    pub(crate) fn peak_at(&self, second: i64) -> f64 {
-        let window = second - WINDOW_SECONDS..=second;
-        window.map(|second| self.get(second)).fold(0.0, f64::max)
+        is_peak
     }
 }

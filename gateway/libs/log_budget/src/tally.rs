@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::seconds::AGE_SECONDS_MAX;
+use crate::seconds::INTERVAL_SECONDS_MAX;
 
 const NANOSECONDS: i64 = 1_000_000_000;
 
@@ -27,10 +27,19 @@ pub(crate) struct LineRun {
     /// The positions of the lines in the batch.
     pub(crate) lines: Range<usize>,
     pub(crate) bytes: u64,
+    /// Whether earlier batches of the service had newer lines.
+    pub(crate) is_behind: bool,
     /// Set if the lines may be thinned.
     pub(crate) allowance: Option<ServiceAllowance>,
     /// The bytes that were charged to the allowance.
     pub(crate) spent: f64,
+}
+
+impl LineRun {
+    /// Whether `next` belongs to the same service, and to about the same time.
+    pub(crate) fn is_continued_by(&self, next: &Self) -> bool {
+        self.service == next.service && (next.second - self.second).abs() <= INTERVAL_SECONDS_MAX
+    }
 }
 
 /// The lines of one tenant in a batch.
@@ -84,9 +93,6 @@ impl LineTally {
         let second = past_second(time)
             .or_else(|| past_second(observed_time))
             .unwrap_or(self.arrival);
-        if self.arrival - second > AGE_SECONDS_MAX {
-            return;
-        }
 
         let bytes = charged_bytes(bytes);
         match self.runs.last_mut() {
@@ -102,15 +108,17 @@ impl LineTally {
                 second,
                 lines: position..position + 1,
                 bytes,
+                is_behind: false,
                 allowance: None,
                 spent: 0.0,
             }),
         }
     }
 
-    /// The memory that it holds, which is large only if services or seconds alternate.
+    /// The memory that it needs, which is large only if services or seconds alternate.
     pub fn memory_size(&self) -> usize {
-        self.runs.capacity() * size_of::<LineRun>() + self.names.capacity()
+        self.runs.capacity() * (size_of::<LineRun>() + size_of::<[i64; 3]>())
+            + self.names.capacity()
     }
 
     /// The number of lines that may be thinned, once the batch is counted.

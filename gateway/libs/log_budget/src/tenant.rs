@@ -1,19 +1,21 @@
 //! Decides whether a tenant is over its budget, and divides the budget among its services.
 //!
-//! The tenant has a token bucket that runs on the timestamps of its lines, so a backlog is judged
-//! as it would have been on time. Once the bucket is empty, services above the *level* are thinned
-//! to it. At that rate, the sum of `min(rate, level)` over the cluster's services is the budget.
+//! Once the tenant's token bucket is empty, services above the *level* are thinned to it. At that
+//! rate, the sum of `min(rate, level)` over the cluster's services is the budget.
 
 use hashbrown::HashMap;
 use protos::StateCharge;
 
 use crate::{
     BudgetKey, Candidates, LineSelection, LineTally, LogLevel, NodeDemand, PeerDemand,
-    ServiceUsage, Verdict, find_level,
+    ServiceUsage, Verdict,
+    bucket::TokenBucket,
+    find_level,
     gossip::service_key,
     pattern_table::PATTERN_BYTES,
-    seconds::{AGE_SECONDS_MAX, MinuteRing, WINDOW_SECONDS, WindowRing},
+    seconds::{INTERVAL_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS, WindowRing},
     selection::LineSelector,
+    service_rates::ServiceRates,
     snapshot::heaviest_patterns,
     tally::{LineRun, ServiceAllowance},
     thinning::ServiceThinning,
@@ -30,8 +32,8 @@ const THINNING_BYTES: usize = size_of::<ServiceThinning>() + LogLevel::COUNT * P
 /// The memory of a tenant without services.
 const TENANT_BYTES: usize = size_of::<TenantBudget>() + LineSelector::BYTES;
 
-/// State is removed after this long without use. No line that still counts can refer to it then.
-const IDLE_SECONDS: i64 = 2 * AGE_SECONDS_MAX;
+/// The state of a service is removed after this long without use.
+const IDLE_SECONDS: i64 = 2 * INTERVAL_SECONDS_MAX;
 
 /// The growth of the tenant's rate within a second after which the level is computed again.
 const LEVEL_TOLERANCE: f64 = 1.03;
@@ -39,31 +41,18 @@ const LEVEL_TOLERANCE: f64 = 1.03;
 #[derive(Debug, Default)]
 struct ServiceState {
     name: String,
-    /// By the second of the lines.
-    bytes: MinuteRing,
-    /// By the second of arrival.
-    arrived_bytes: WindowRing,
-    /// The highest rate in `bytes` at the lines that arrived in each second.
-    line_rates: WindowRing,
-    last_arrival: i64,
+    rates: ServiceRates,
     /// The arrival of the last line that was over the budget, and the allowed fraction then.
     last_overflow: Option<(i64, f64)>,
     thinning: Option<Box<ServiceThinning>>,
 }
 
 impl ServiceState {
-    /// Bytes per second. Arrivals alone would take a backlog for a flood, and the timestamps of the
-    /// last seconds alone would miss a sender that is always late.
-    fn demand(&self, arrival_rate: f64, now: i64) -> f64 {
-        arrival_rate.min(self.line_rates.peak_at(now))
-    }
-
     fn charged_bytes(&self) -> usize {
         let thinning = self.thinning.as_ref();
         SERVICE_BYTES
-            + thinning.map_or(0, |thinning| {
-                THINNING_BYTES + thinning.table.charged_bytes()
-            })
+            + self.rates.bytes.charged_bytes()
+            + thinning.map_or(0, |thinning| THINNING_BYTES + thinning.charged_bytes())
     }
 }
 
@@ -83,15 +72,11 @@ pub struct TenantBudget {
     /// The latest second of arrival.
     now: i64,
     services: HashMap<u64, Box<ServiceState>>,
-    /// By the second of the lines.
-    bytes: MinuteRing,
+    bucket: TokenBucket,
     arrived_bytes: WindowRing,
     peers: PeerDemand,
-    /// The bytes that the peers reported in each second. A second without a report has none.
-    peer_bytes: MinuteRing,
-    /// The first second that can still get lines, and the tokens that were used before it.
-    open_second: i64,
-    used_tokens: f64,
+    /// The last second in which the peers' demand was charged to the bucket.
+    peers_charged_at: i64,
     level: Option<CachedLevel>,
     selector: Option<LineSelector>,
     memory: StateCharge,
@@ -111,12 +96,10 @@ impl TenantBudget {
             budget,
             now,
             services: HashMap::new(),
-            bytes: MinuteRing::default(),
+            bucket: TokenBucket::default(),
             arrived_bytes: WindowRing::default(),
             peers: PeerDemand::default(),
-            peer_bytes: MinuteRing::default(),
-            open_second: now - AGE_SECONDS_MAX - WINDOW_SECONDS,
-            used_tokens: 0.0,
+            peers_charged_at: 0,
             level: None,
             selector: None,
             memory,
@@ -134,36 +117,7 @@ impl TenantBudget {
             self.memory.set(TENANT_BYTES);
             *self = Self::starting_at(now, self.budget, std::mem::take(&mut self.memory));
         }
-
-        while self.now < now {
-            self.used_tokens = self.use_tokens(self.used_tokens, self.open_second).0;
-            self.open_second += 1;
-            self.now += 1;
-        }
-    }
-
-    /// Returns the tokens that are used after `second`, and whether there were too few.
-    fn use_tokens(&self, used: f64, second: i64) -> (f64, bool) {
-        let burst = WINDOW_SECONDS as f64 * self.budget;
-        let used = used + self.bytes.get(second) + self.peer_bytes.get(second) - self.budget;
-        (used.clamp(0.0, burst), used > burst)
-    }
-
-    /// Has bit `n` set if the second `now - n` is over the budget. That lasts for a window after the
-    /// bucket was empty, because the first lines of a second always fit.
-    fn find_excess_seconds(&self) -> u64 {
-        let mut used = self.used_tokens;
-        let mut last_empty = i64::MIN;
-        let mut bits = 0;
-        for second in self.open_second..=self.now {
-            let is_empty;
-            (used, is_empty) = self.use_tokens(used, second);
-            if is_empty {
-                last_empty = second;
-            }
-            bits = bits << 1 | u64::from(last_empty >= second - WINDOW_SECONDS);
-        }
-        bits
+        self.now = self.now.max(now);
     }
 
     /// Charges a batch, and marks the lines that may be thinned. `budget` is in bytes per second.
@@ -178,20 +132,49 @@ impl TenantBudget {
             if !self.services.contains_key(&run.service) {
                 run.service = self.admit_service(run.service, &tally.names[run.name.clone()]);
             }
+            let service = self.services.get(&run.service);
+            run.is_behind = service.is_some_and(|service| service.rates.is_behind(run.second));
             self.add_bytes(run, tally.arrival, run.bytes as f64);
         }
+        self.measure(&tally.runs);
 
-        let excess_seconds = self.find_excess_seconds();
-        for run in &mut tally.runs {
-            let age = u32::try_from(self.now - run.second).ok();
-            let is_excess = age
-                .and_then(|age| excess_seconds.checked_shr(age))
-                .unwrap_or(0)
-                & 1
-                == 1;
-            if is_excess {
-                run.allowance = self.find_allowance(run);
+        if let Some(excess_start) = self.bucket.excess_start(self.now) {
+            for run in &mut tally.runs {
+                if run.second >= excess_start {
+                    run.allowance = self.find_allowance(run);
+                }
             }
+        }
+
+        // Only now, because a batch can cover more seconds than are remembered.
+        self.bucket.trim(self.now, &mut self.memory);
+        for runs in tally.runs.chunk_by(LineRun::is_continued_by) {
+            if let Some(service) = self.services.get_mut(&runs[0].service) {
+                service.rates.bytes.trim(self.now, &mut self.memory);
+            }
+        }
+    }
+
+    /// Updates the rates of the services and the bucket, once all `runs` are added.
+    fn measure(&mut self, runs: &[LineRun]) {
+        let mut changes = Vec::new();
+        for runs in runs.chunk_by(LineRun::is_continued_by) {
+            let (oldest, newest) = runs.iter().fold((i64::MAX, i64::MIN), |range, run| {
+                (range.0.min(run.second), range.1.max(run.second))
+            });
+            if let Some(service) = self.services.get_mut(&runs[0].service) {
+                let hold_seconds = service.rates.measure(runs, &(oldest..=newest), self.now);
+                changes.push([oldest, newest, hold_seconds]);
+            }
+        }
+
+        // Most services of a batch cover the same seconds.
+        changes.sort_unstable();
+        changes.dedup();
+        for [oldest, newest, hold_seconds] in changes {
+            let memory = &mut self.memory;
+            self.bucket
+                .spend(oldest..=newest, self.budget, self.now, hold_seconds, memory);
         }
     }
 
@@ -212,16 +195,11 @@ impl TenantBudget {
     }
 
     fn add_bytes(&mut self, run: &LineRun, arrival: i64, bytes: f64) {
-        self.bytes.add(run.second, bytes);
+        let memory = &mut self.memory;
+        self.bucket.bytes.add(run.second, bytes, arrival, memory);
         self.arrived_bytes.add(arrival, bytes);
         if let Some(service) = self.services.get_mut(&run.service) {
-            service.bytes.add(run.second, bytes);
-            service.arrived_bytes.add(arrival, bytes);
-            service.last_arrival = self.now;
-            let rate = service.bytes.rate_at(run.second);
-            service
-                .line_rates
-                .set(arrival, rate.max(service.line_rates.get(arrival)));
+            service.rates.add(run.second, bytes, arrival, memory);
         }
     }
 
@@ -229,10 +207,12 @@ impl TenantBudget {
     fn find_allowance(&mut self, run: &LineRun) -> Option<ServiceAllowance> {
         let level = self.level();
         let service = self.services.get_mut(&run.service)?;
-        let own_rate = service.bytes.rate_at(run.second);
-        let fraction = level / (own_rate + self.peers.of_service(run.service) * self.budget);
+        let on_peers = self.peers.of_service(run.service) * self.budget;
+        let allowance = service
+            .rates
+            .find_allowance(run.second, self.now, level, on_peers)?;
         // Without memory for the patterns, more is kept.
-        if fraction >= 1.0 || service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {
+        if service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {
             return None;
         }
 
@@ -241,10 +221,7 @@ impl TenantBudget {
             .thinning
             .get_or_insert_with(start)
             .age(self.now, &mut self.memory);
-        Some(ServiceAllowance {
-            fraction,
-            share: fraction * own_rate,
-        })
+        Some(allowance)
     }
 
     fn level(&mut self) -> f64 {
@@ -256,13 +233,14 @@ impl TenantBudget {
             return cached.level;
         }
 
+        // The services that peers do not name may be the same ones as here, so they get no share.
         let mut only_on_peers = self.peers.services.clone();
-        let mut rates = Vec::with_capacity(self.services.len() + only_on_peers.len() + 1);
+        let mut rates = Vec::with_capacity(self.services.len() + only_on_peers.len());
         for (hash, service) in &self.services {
             let on_peers = only_on_peers
                 .remove(&service_key(*hash))
                 .unwrap_or_default();
-            let own = service.demand(service.arrived_bytes.rate_at(self.now), self.now);
+            let own = service.rates.demand(self.now);
             rates.push((own + on_peers * self.budget, 1.0));
         }
         rates.extend(
@@ -270,10 +248,6 @@ impl TenantBudget {
                 .values()
                 .map(|fraction| (fraction * self.budget, 1.0)),
         );
-        if self.peers.rest_count > 0.0 {
-            let average = self.peers.rest_sum / self.peers.rest_count;
-            rates.push((average * self.budget, self.peers.rest_count));
-        }
 
         let level = find_level(rates, self.budget);
         self.level = Some(CachedLevel {
@@ -287,7 +261,9 @@ impl TenantBudget {
     /// Returns the verdict for each line of a batch that was counted.
     pub fn select(&mut self, tally: &mut LineTally, candidates: Candidates) -> LineSelection {
         let Candidates {
-            mut lines, texts, ..
+            mut lines,
+            texts,
+            salt,
         } = candidates;
 
         // The whole batch is counted first, so that its first lines are not taken for rare ones.
@@ -311,6 +287,7 @@ impl TenantBudget {
         }
 
         let selector = self.selector.get_or_insert_with(LineSelector::new);
+        selector.salt = salt;
         let mut verdicts = vec![Verdict::Pass; tally.lines];
         let (mut excess_lines, mut excess_bytes) = (0, 0);
         let mut rest = &lines[..];
@@ -323,7 +300,8 @@ impl TenantBudget {
             if let Some(service) = self.services.get_mut(&run.service)
                 && let Some(thinning) = &mut service.thinning
             {
-                run.spent = thinning.decide(run.second, allowance, lines, selector, verdicts);
+                let own = thinning.receive_share(run.second, allowance, &mut self.memory);
+                run.spent = thinning.decide(own, self.budget, lines, selector, verdicts);
                 let outcomes = lines.iter().zip(verdicts);
                 for (line, _) in outcomes.filter(|(_, verdict)| **verdict == Verdict::Overflow) {
                     excess_lines += 1;
@@ -360,15 +338,28 @@ impl TenantBudget {
     pub fn exchange(&mut self, now: i64, key: BudgetKey, peers: PeerDemand, own: &mut NodeDemand) {
         self.advance(now);
         self.peers = peers;
-        self.peer_bytes
-            .set(self.now, self.peers.total() * self.budget);
         self.level = None;
 
-        // Only complete seconds, so that the reports of a burst add up to its size.
+        if std::mem::replace(&mut self.peers_charged_at, self.now) < self.now {
+            for (lag, fraction) in self.peers.by_lag() {
+                let (second, memory) = (self.now - lag, &mut self.memory);
+                let bytes = fraction * self.budget;
+                self.bucket.bytes.add(second, bytes, self.now, memory);
+                self.bucket.spend(
+                    second..=second,
+                    self.budget,
+                    self.now,
+                    WINDOW_SECONDS,
+                    memory,
+                );
+            }
+            self.bucket.trim(self.now, &mut self.memory);
+        }
+
         for (hash, service) in &self.services {
-            let demand = service.demand(service.arrived_bytes.rate_before(self.now), self.now);
+            let demand = service.rates.reported_demand(self.now);
             if demand > 0.0 {
-                own.add(key, *hash, demand / self.budget);
+                own.add(key, *hash, service.rates.lag, demand / self.budget);
             }
         }
     }
@@ -384,11 +375,17 @@ impl TenantBudget {
             if service.last_overflow.is_none() {
                 service.thinning = None;
             }
-            is_recent(service.last_arrival)
+            service.rates.bytes.expire(now - IDLE_SECONDS);
+            if let Some(thinning) = &mut service.thinning {
+                thinning.received_shares.expire(now - IDLE_SECONDS);
+            }
+            is_recent(service.rates.arrivals.last)
         });
+        self.bucket.expire(now);
         let services = self.services.values();
         let bytes: usize = services.map(|service| service.charged_bytes()).sum();
-        self.memory.set(TENANT_BYTES + bytes);
+        self.memory
+            .set(TENANT_BYTES + self.bucket.charged_bytes() + bytes);
         !self.services.is_empty()
     }
 
@@ -396,7 +393,7 @@ impl TenantBudget {
     /// seconds.
     pub fn usage(&self, now: i64, patterns_max: usize) -> Vec<ServiceUsage> {
         let describe = |service: &ServiceState| {
-            let bytes_per_second = service.arrived_bytes.rate_at(now);
+            let bytes_per_second = service.rates.arrivals.rate(now);
             let thinning = service.thinning.as_deref().filter(|_| patterns_max > 0);
             ServiceUsage {
                 name: service.name.clone(),

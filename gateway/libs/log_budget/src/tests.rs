@@ -93,14 +93,134 @@ fn services_share_equally_wherever_they_arrive() {
     );
 }
 
+/// Thirty busy services that reach all five nodes, and ten quiet ones that each reach one.
+fn forty_services() -> SimulatedCluster {
+    let quiet = (0..10).map(|index| sender(&format!("quiet{index}"), 0.02, requests).on(index % 5));
+    let busy =
+        (0..150).map(|index| sender(&format!("busy{}", index / 5), 0.009, requests).on(index % 5));
+    SimulatedCluster::new(5, quiet.chain(busy).collect())
+}
+
+/// The bytes that are kept in `seconds` after `warm_up`, as a multiple of the budget.
+fn measure(cluster: &mut SimulatedCluster, warm_up: i64, seconds: i64) -> f64 {
+    cluster.run(warm_up);
+    let before = cluster.kept_bytes();
+    cluster.run(seconds);
+    (cluster.kept_bytes() - before) / (seconds as f64 * BUDGET)
+}
+
 #[test]
-fn budget_holds_with_more_services_than_a_report_names() {
+fn small_services_on_all_nodes_get_one_share_each() {
+    let mut cluster = forty_services();
+    assert_near(measure(&mut cluster, 30, 40), 1.0, 0.08);
+    assert!(
+        cluster.senders[..10]
+            .iter()
+            .all(SimulatedSender::is_untouched)
+    );
+}
+
+#[test]
+fn more_is_kept_with_more_services_than_a_report_names() {
+    let mut cluster = forty_services();
+    cluster.report_entries = 16;
+    assert!(measure(&mut cluster, 30, 40) > 0.95);
+    assert!(
+        cluster.senders[..10]
+            .iter()
+            .all(SimulatedSender::is_untouched)
+    );
+
     let senders = (0..300).map(|index| sender(&format!("app{index}"), 0.02, retries).on(index % 3));
     let mut cluster = SimulatedCluster::new(3, senders.collect());
-    cluster.run(20);
-    let before = cluster.kept_bytes();
-    cluster.run(40);
-    assert_near(cluster.kept_bytes() - before, 40.0 * BUDGET, 0.1);
+    assert_near(measure(&mut cluster, 20, 40), 1.0, 0.1);
+    cluster.report_entries = 30;
+    let kept = measure(&mut cluster, 10, 20);
+    assert!((1.0..3.0).contains(&kept), "{kept}");
+}
+
+#[test]
+fn senders_that_flush_in_turn_share_the_budget() {
+    for (nodes, interval, is_one_service) in [
+        (1, 10, false),
+        (3, 10, false),
+        (3, 30, false),
+        (1, 10, true),
+    ] {
+        let senders = (0..5).map(|index| {
+            let service = format!("app{}", if is_one_service { 0 } else { index });
+            let sender = sender(&service, 0.4, retries).on(index % nodes);
+            sender
+                .every(interval)
+                .with_phase(index as i64 * interval / 5)
+        });
+        let mut cluster = SimulatedCluster::new(nodes, senders.collect());
+        assert_near(measure(&mut cluster, 3 * interval, 60), 1.0, 0.08);
+    }
+}
+
+#[test]
+fn senders_that_take_the_nodes_in_turn_count_once() {
+    for (nodes, interval) in [(3, 1), (5, 1), (3, 10)] {
+        let senders = (0..8).map(|index| {
+            let budgets = if index < 2 { 0.06 } else { 0.3 };
+            let sender = sender(&format!("app{index}"), budgets, retries).on(index % nodes);
+            sender.every(interval).with_phase(index as i64).rotating()
+        });
+        let mut cluster = SimulatedCluster::new(nodes, senders.collect());
+        assert_near(measure(&mut cluster, 60, 60), 1.0, 0.1);
+        assert!(
+            cluster.senders[..2]
+                .iter()
+                .all(SimulatedSender::is_untouched)
+        );
+    }
+}
+
+#[test]
+fn late_flood_is_thinned_like_one_on_time() {
+    for lag in [70, 86_400] {
+        for nodes in [1, 2] {
+            let late = sender("cart", 4.0, retries).late(lag);
+            assert_budget_holds(
+                nodes,
+                vec![late, sender("shop", 4.0, retries).on(nodes - 1)],
+            );
+        }
+        let spread = (0..5).map(|node| sender("cart", 0.5, retries).late(lag).on(node));
+        assert_budget_holds(5, spread.collect());
+    }
+}
+
+#[test]
+fn late_lines_add_to_the_lines_that_their_second_has() {
+    for nodes in [1, 2] {
+        let late = sender("cart", 0.8, retries).late(70);
+        let senders = vec![late, sender("shop", 0.8, retries).on(nodes - 1)];
+        let mut cluster = SimulatedCluster::new(nodes, senders);
+        assert_near(measure(&mut cluster, 100, 40), 1.0, 0.08);
+    }
+}
+
+#[test]
+fn ordinary_backlog_passes_at_any_speed_beside_live_pods() {
+    for (nodes, speed) in [(1, 1), (2, 1), (1, 3), (2, 3), (1, 100), (2, 100)] {
+        let backlog = sender("cart", 0.9, retries).backlog(600, speed);
+        let live = sender("cart", 0.9, retries).on(nodes - 1);
+        let mut cluster = SimulatedCluster::new(nodes, vec![backlog, live]);
+        cluster.run(30);
+        let is_whole = cluster.senders.iter().all(SimulatedSender::is_untouched);
+        assert!(is_whole, "{nodes} nodes, speed {speed}");
+    }
+}
+
+#[test]
+fn ordinary_backlog_passes_beside_a_live_flood_of_its_service() {
+    let backlog = sender("cart", 0.9, retries).backlog(3600, 5);
+    let mut cluster = SimulatedCluster::new(1, vec![backlog, sender("cart", 5.0, retries)]);
+    cluster.run(30);
+    assert!(cluster.senders[0].is_untouched());
+    assert!(cluster.senders[1].kept_bytes < 40.0 * BUDGET);
 }
 
 #[test]
@@ -142,9 +262,7 @@ fn backlog_of_a_flood_gets_the_budget_of_its_seconds() {
 #[test]
 fn backlog_is_not_a_flood() {
     let recent = sender("cart", 0.9, retries).every(50);
-    let old = sender("shop", 5.0, retries).late(62);
-    let mut cluster =
-        SimulatedCluster::new(2, vec![recent, old, sender("web", 0.05, requests).on(1)]);
+    let mut cluster = SimulatedCluster::new(2, vec![recent, sender("web", 0.05, requests).on(1)]);
     cluster.run(110);
     assert!(cluster.senders.iter().all(SimulatedSender::is_untouched));
 }
@@ -196,6 +314,23 @@ fn names_do_not_displace_rare_errors_of_the_same_level() {
         ];
         assert!(assert_budget_holds(1, senders).senders[1].is_untouched());
     }
+}
+
+#[test]
+fn rare_root_cause_survives_a_flood_with_the_same_message() {
+    fn stack_trace(cause: &str) -> String {
+        let frames: String = (0..40)
+            .map(|index| format!("\n\tat {}.run(Task.java)", name(index)))
+            .collect();
+        format!("ERROR request failed\nServletException: failed{frames}\nCaused by: {cause}")
+    }
+    let senders = vec![
+        sender("cart", 5.0, |_| stack_trace("SocketTimeoutException")),
+        sender("cart", 0.02, |_| stack_trace("SQLException")).during(10..60),
+    ];
+    let mut cluster = SimulatedCluster::new(1, senders);
+    cluster.run(60);
+    assert!(!cluster.senders[0].is_untouched() && cluster.senders[1].is_untouched());
 }
 
 #[test]

@@ -10,9 +10,10 @@ use crate::{
     Verdict,
     candidates::Candidate,
     find_level,
+    line_seconds::LineSeconds,
     pattern_table::PatternTable,
-    seconds::{MinuteRing, WINDOW_SECONDS},
-    selection::LineSelector,
+    seconds::{SecondAmounts, WINDOW_SECONDS},
+    selection::{LineSelector, SelectionBias},
     tally::ServiceAllowance,
 };
 
@@ -22,8 +23,12 @@ const FIRST_LINES: f64 = 5.0;
 /// The fraction of the share from which such lines are paid, so that they cannot escape the budget.
 const FIRST_LINES_SHARE: f64 = 0.25;
 
-/// Lets a stack trace pass even if the share is tiny.
-const FIRST_LINES_BYTES_MIN: f64 = 65_536.0;
+/// The burst of such lines, which lets a stack trace pass even if the share is tiny.
+const FIRST_LINES_BYTES: f64 = 65_536.0;
+
+/// Many services with that burst would exceed a small budget for minutes. They divide one burst,
+/// unless that leaves them less than this many seconds of their share.
+const FIRST_LINES_SECONDS: f64 = 30.0;
 
 /// The fraction of its share that a service has for other lines, however many match `keep`.
 const UNRESERVED_SHARE_MIN: f64 = 0.1;
@@ -45,7 +50,10 @@ pub(crate) struct ServiceThinning {
     /// The second of arrival to which the table has decayed.
     aged_until: i64,
     /// 1 for each second for which the service has received its share.
-    received_shares: MinuteRing,
+    pub(crate) received_shares: LineSeconds,
+    /// The second of the first line that may be thinned. The pause before it earns no share.
+    first_second: i64,
+    bias: SelectionBias,
     pub(crate) ceiling: f64,
     /// The target and the table's bytes from which `ceiling` was computed.
     ceiling_inputs: [f64; 2],
@@ -60,12 +68,12 @@ pub(crate) struct ServiceThinning {
 impl ServiceThinning {
     /// Starts at the arrival `now`, with a line of `second`. Earlier lines were not thinned.
     pub(crate) fn new(now: i64, second: i64) -> Self {
-        let mut received_shares = MinuteRing::default();
-        received_shares.set(second - 1, 1.0);
         Self {
             table: PatternTable::default(),
             aged_until: now,
-            received_shares,
+            received_shares: LineSeconds::default(),
+            first_second: second,
+            bias: SelectionBias::default(),
             ceiling: f64::INFINITY,
             ceiling_inputs: [0.0; 2],
             balance: 0.0,
@@ -83,17 +91,32 @@ impl ServiceThinning {
         }
     }
 
+    pub(crate) fn charged_bytes(&self) -> usize {
+        self.table.charged_bytes() + self.received_shares.charged_bytes()
+    }
+
     /// Adds the share for `second` and a pause before it. Each second is paid once, in any order,
-    /// because the streams of a service can be late by different amounts.
-    fn receive_share(&mut self, second: i64, share: f64) {
+    /// because the streams of a service can be late by different amounts. Returns what remains of
+    /// `allowance` after the lines that match `keep`.
+    pub(crate) fn receive_share(
+        &mut self,
+        second: i64,
+        allowance: ServiceAllowance,
+        memory: &mut StateCharge,
+    ) -> ServiceAllowance {
+        let unreserved = self.unreserved(allowance);
+        let share = unreserved.share;
         let mut income = 0.0;
         for second in (second - WINDOW_SECONDS + 1..=second).rev() {
-            if self.received_shares.get(second) > 0.0 {
+            if second == self.first_second - 1 || self.received_shares.get(second) > 0.0 {
                 break;
             }
-            self.received_shares.set(second, 1.0);
+            self.received_shares
+                .set(second, 1.0, self.aged_until, memory);
             income += share;
         }
+        self.received_shares.trim(self.aged_until, memory);
+
         if income > 0.0 {
             self.first_lines_bytes = (self.first_lines_bytes - income * FIRST_LINES_SHARE).max(0.0);
             self.carried = self
@@ -101,6 +124,7 @@ impl ServiceThinning {
                 .clamp(BALANCE_RANGE.0 * share, BALANCE_RANGE.1 * share);
             self.balance = self.carried + income;
         }
+        unreserved
     }
 
     /// What remains of an allowance after the lines that match `keep`.
@@ -118,20 +142,20 @@ impl ServiceThinning {
     /// that were charged to the share.
     pub(crate) fn decide(
         &mut self,
-        second: i64,
         allowance: ServiceAllowance,
+        budget: f64,
         lines: &[Candidate],
         selector: &mut LineSelector,
         verdicts: &mut [Verdict],
     ) -> f64 {
-        let ServiceAllowance { fraction, share } = self.unreserved(allowance);
-        self.receive_share(second, share);
+        let ServiceAllowance { fraction, share } = allowance;
         self.update_ceiling(fraction * (self.table.bytes + self.table.exempt_bytes));
 
         // Within a second, the correction changes only once that second's share is overspent.
         let correction = 1.0 + self.carried.min(self.balance) / (CORRECTION_SECONDS * share);
         let corrected = self.ceiling * correction.clamp(CORRECTION_RANGE.0, CORRECTION_RANGE.1);
-        let first_lines_max = (share * FIRST_LINES_SHARE).max(FIRST_LINES_BYTES_MIN);
+        let burst = share * (FIRST_LINES_BYTES / budget).max(FIRST_LINES_SECONDS);
+        let first_lines_max = (share * FIRST_LINES_SHARE).max(burst.min(FIRST_LINES_BYTES));
 
         let mut spent = 0.0;
         for (line, verdict) in lines.iter().zip(verdicts) {
@@ -151,7 +175,7 @@ impl ServiceThinning {
             } else {
                 (corrected / pattern.bytes).min(1.0)
             };
-            *verdict = selector.select(line.randomness, probability);
+            *verdict = selector.select(line.randomness, probability, &mut self.bias);
             if *verdict != Verdict::Overflow {
                 spent += line.bytes;
             }

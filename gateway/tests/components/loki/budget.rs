@@ -346,7 +346,7 @@ async fn observe_mode_only_counts() {
 }
 
 #[tokio::test]
-async fn kept_old_and_unlimited_lines_pass() {
+async fn kept_and_unlimited_lines_pass() {
     let tenancy = r#"tenancy {
         override {
             tenants = ["unlimited"]
@@ -370,18 +370,10 @@ async fn kept_old_and_unlimited_lines_pass() {
             ..BudgetSettings::default()
         };
         let pipeline = BudgetPipeline::start(kind, settings).await;
-        for (round, (tenant, app, age)) in [
-            ("a", "bank", 0),
-            ("a", "cart", 90),
-            ("unlimited", "cart", 0),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            assert!(pipeline.push(tenant, app, &flood(round), age, &[]).await < 300);
-        }
+        assert!(pipeline.push("a", "bank", &flood(0), 0, &[]).await < 300);
+        assert!(pipeline.push("unlimited", "cart", &flood(1), 0, &[]).await < 300);
         assert_eq!(pipeline.dropped("log_budget").await, 0, "{arguments}");
-        pipeline.kept.until_lines(3 * FLOOD_LINES).await;
+        pipeline.kept.until_lines(2 * FLOOD_LINES).await;
 
         pipeline.send("cart", &flood(3)).await;
         assert!(
@@ -392,11 +384,52 @@ async fn kept_old_and_unlimited_lines_pass() {
 }
 
 #[tokio::test]
-async fn full_archive_drops_its_overflow_unless_it_blocks() {
+async fn late_flood_is_thinned_and_an_ordinary_backlog_is_not() {
+    for kind in BOTH {
+        let pipeline = BudgetPipeline::start(kind, BudgetSettings::default()).await;
+        // Twenty seconds of the budget, from 200 seconds of an hour ago.
+        for (round, lines) in flood(0)[..600].chunks(30).enumerate() {
+            let age = 3600 - 10 * round as u64;
+            assert!(pipeline.push("a", "cart", lines, age, &[]).await < 300);
+        }
+        assert_eq!(pipeline.dropped("log_budget").await, 0, "{kind:?}");
+
+        assert!(pipeline.push("a", "cart", &flood(1), 90, &[]).await < 300);
+        assert!(
+            pipeline.dropped("log_budget").await > FLOOD_LINES / 2,
+            "{kind:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn attributes_are_charged_and_tell_exceptions_apart() {
+    let frames = "\n\tat shop.Cart.pay(Cart.java:7)".repeat(30);
+    for kind in BOTH {
+        let pipeline = BudgetPipeline::start(kind, BudgetSettings::default()).await;
+        // Without their attributes, the lines would fit the burst.
+        for (cause, lines) in [("TimeoutException", 300), ("DeadlockException", 3)] {
+            let stack = format!("ServletException: failed{frames}\nCaused by: {cause}");
+            let lines: Vec<_> = (0..lines).map(|index| format!("failed {index}")).collect();
+            let fields = [("exception_stacktrace", stack.as_str())];
+            let before = pipeline.dropped("log_budget").await;
+            assert!(pipeline.push("a", "cart", &lines, 0, &fields).await < 300);
+            let dropped = pipeline.dropped("log_budget").await - before;
+            assert_eq!(
+                dropped > 0,
+                cause == "TimeoutException",
+                "{kind:?}: {dropped}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn full_archive_makes_clients_wait_unless_it_drops() {
     for kind in BOTH {
         for (queue, is_blocking) in [
-            ("queue_size = 1", false),
-            ("queue_size = 1\non_full = \"block\"", true),
+            ("queue_size = 1", true),
+            ("queue_size = 1\non_full = \"drop_newest\"", false),
         ] {
             let settings = BudgetSettings {
                 stuck_archive_queue: Some(queue),
@@ -408,7 +441,9 @@ async fn full_archive_drops_its_overflow_unless_it_blocks() {
                 is_refused |= pipeline.push("a", "cart", &flood(round), 0, &[]).await >= 300;
             }
             assert_eq!(is_refused, is_blocking, "{kind:?}");
-            if !is_blocking {
+            if is_blocking {
+                assert_eq!(pipeline.dropped("queue_full").await, 0, "{kind:?}");
+            } else {
                 assert!(
                     pipeline.dropped("queue_full").await > FLOOD_LINES,
                     "{kind:?}"

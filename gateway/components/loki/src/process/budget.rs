@@ -3,7 +3,7 @@
 //! It has a second output, and must not see a line twice or before it is masked. It therefore runs
 //! on the result of the other stages, in place of the component's output.
 
-use std::{collections::BTreeMap, convert::Infallible};
+use std::{borrow::Cow, collections::BTreeMap, convert::Infallible};
 
 use engine::{
     batch::{
@@ -105,33 +105,32 @@ impl StreamBudget {
 
             tally.set_service(&service);
             for entry in entries {
-                tally.add(entry.timestamp_nanoseconds, 0, entry.line.len());
+                tally.add(entry.timestamp_nanoseconds, 0, charged_size(entry));
             }
         }
         tally
     }
 
-    fn describe<'a>(&self, labels: &'a Labels, entry: &'a LokiEntry) -> LogLine<'a> {
-        let find = |keys: &[&str]| {
-            let metadata = entry
-                .metadata
-                .iter()
-                .map(|(name, value)| (&**name, &**value));
-            let mut fields = metadata.chain(labels.iter());
-            let field =
-                fields.find(|(name, _)| keys.iter().any(|key| key.eq_ignore_ascii_case(name)));
-            field.map(|(_, value)| value)
+    fn add_candidate(&self, candidates: &mut Candidates, labels: &Labels, entry: &LokiEntry) {
+        let find_label = |keys: &[&str]| {
+            let is_listed = |name: &str| keys.iter().any(|key| key.eq_ignore_ascii_case(name));
+            let label = labels.iter().find(|(name, _)| is_listed(name));
+            label.map(|(_, value)| value)
         };
+        let attributes: Vec<_> = (entry.metadata.iter())
+            .map(|(name, value)| (name.as_str(), Cow::Borrowed(value.as_str())))
+            .collect();
         let is_exempt = |keep: &LogSelector| keep.matches(labels, &entry.line);
-        LogLine {
+        candidates.push(&LogLine {
             text: &entry.line,
-            bytes: entry.line.len(),
+            attributes: &attributes,
+            bytes: charged_size(entry),
             time: entry.timestamp_nanoseconds,
-            level: find(LEVEL_KEYS).and_then(LogLevel::from_field),
-            trace_id: find(TRACE_KEYS).map(Into::into),
+            level: find_label(LEVEL_KEYS).and_then(LogLevel::from_field),
+            trace_id: find_label(TRACE_KEYS).map(Into::into),
             sample_rate: find_sample_rate(labels, entry),
             is_exempt: self.keep.as_ref().is_some_and(is_exempt),
-        }
+        });
     }
 
     /// Charges the streams of each tenant, and selects among the lines that may be thinned.
@@ -164,7 +163,7 @@ impl StreamBudget {
                     .flat_map(|stream| stream.entries.iter().map(|entry| (&stream.labels, entry)));
                 memory.reserve(lines.clone().count() * Candidates::LINE_BYTES)?;
                 let add = |candidates: &mut Candidates, (labels, entry)| {
-                    candidates.push(&self.describe(labels, entry));
+                    self.add_candidate(candidates, labels, entry);
                 };
                 if let Some(verdicts) = self.budget.select(&mut charge, lines, add, effects) {
                     let mut verdicts = verdicts.into_iter();
@@ -240,6 +239,15 @@ impl Consumer for StreamBudget {
             Ok(staged)
         })
     }
+}
+
+/// Loki charges for the line and its structured metadata, but not for labels.
+fn charged_size(entry: &LokiEntry) -> usize {
+    let metadata = entry.metadata.iter();
+    entry.line.len()
+        + metadata
+            .map(|(name, value)| name.len() + value.len())
+            .sum::<usize>()
 }
 
 fn find_sample_rate(labels: &Labels, entry: &LokiEntry) -> f64 {

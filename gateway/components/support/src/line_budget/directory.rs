@@ -14,7 +14,7 @@ use engine::{
     services::Services,
     tenancy::{BudgetGossip, ReportLimits},
 };
-use log_budget::{BudgetKey, NodeDemand, PeerDemand, ServiceUsage, TenantBudget};
+use log_budget::{BudgetKey, NodeDemand, PeerReports, ServiceUsage, TenantBudget};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 
@@ -101,12 +101,12 @@ impl BudgetDirectory {
 
 impl BudgetGossip for BudgetDirectory {
     fn exchange(&self, peers: &HashMap<u64, f64>, limits: ReportLimits) -> Vec<(u64, f64)> {
-        let mut peers = PeerDemand::decode(peers.iter().map(|(key, sum)| (*key, *sum)));
+        let mut peers = PeerReports::decode(peers.iter().map(|(key, sum)| (*key, *sum)));
         let mut own = NodeDemand::default();
         for (component, budgets) in self.components() {
             for (tenant, budget) in budgets.tenants() {
                 let key = BudgetKey::new(&component, tenant.as_str());
-                let peers = peers.remove(&key).unwrap_or_default();
+                let peers = peers.take(key);
                 budget
                     .lock()
                     .exchange(current_second(), key, peers, &mut own);

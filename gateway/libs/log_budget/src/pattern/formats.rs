@@ -1,4 +1,5 @@
-//! Finds the level, message and trace ID in JSON, logfmt, access logs and plain text.
+//! Finds the level, message, exception and trace ID in JSON, logfmt, access logs, plain text and
+//! attributes.
 
 use std::{borrow::Cow, fmt};
 
@@ -9,7 +10,11 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{LogLevel, WORDS_MAX};
+use super::{
+    LogLevel, MESSAGE_WORDS_MAX,
+    exception::ExceptionFields,
+    stack_trace::{CauseChain, split_stack_trace},
+};
 
 /// The fields that hold a level, in order of precedence. Case is ignored.
 pub const LEVEL_KEYS: &[&str] = &[
@@ -52,17 +57,14 @@ const MESSAGE_KEYS: &[&str] = &[
     "m",
 ];
 
-/// The fields that continue a message such as "request failed" with its cause.
-const CAUSE_KEYS: &[&str] = &["error", "err", "error.message"];
-
+/// The fields that hold a status, also as the last part of a name such as `http.status_code`.
 const STATUS_KEYS: &[&str] = &[
     "status",
     "status_code",
+    "status.code",
     "statuscode",
     "response_code",
     "downstreamstatus",
-    "http.status_code",
-    "http.response.status_code",
 ];
 
 /// How deep objects and embedded lines are searched, as in `{"log": "{\"fields\": {...}}"}`.
@@ -75,6 +77,8 @@ const PATH_SEGMENTS: usize = 3;
 #[derive(Debug, Default)]
 pub(crate) struct ParsedLine<'a> {
     pub(crate) message: Cow<'a, str>,
+    /// They continue a message such as "request failed".
+    pub(crate) causes: CauseChain,
     pub(crate) level: Option<LogLevel>,
     /// The level that an HTTP status implies.
     pub(crate) status_level: Option<LogLevel>,
@@ -88,11 +92,33 @@ impl<'a> ParsedLine<'a> {
         Self::read(line, 0)
     }
 
-    fn read(line: &'a str, depth: usize) -> Self {
+    /// Reads attributes or structured metadata like the fields of a JSON line. They cannot replace
+    /// its message.
+    pub(crate) fn add_attributes(&mut self, attributes: &'a [(&str, Cow<'_, str>)]) {
+        let mut fields = LineFields::default();
+        for (key, value) in attributes {
+            let value: &'a str = value;
+            if value.starts_with("{\"") {
+                fields.add_nested(key, FieldScope::Line, 0, value);
+            } else {
+                fields.add(key, FieldScope::Line, 0, || Some(value.into()));
+            }
+        }
+        self.add_fields(fields);
+    }
+
+    fn add_fields(&mut self, fields: LineFields<'a>) {
+        fields.exception.append_to(&mut self.causes);
+        self.level = self.level.max(fields.level.map(|(_, level)| level));
+        self.status_level = self.status_level.max(fields.status_level);
+        self.trace_id = fields.trace_id.or(self.trace_id.take());
+    }
+
+    fn read(text: &'a str, depth: usize) -> Self {
+        let (line, stack_trace) = split_stack_trace(text).unwrap_or((text, ""));
         let fields = LineFields::from_json(line).or_else(|| LineFields::from_logfmt(line));
-        let fields = fields.unwrap_or_default();
-        let cause = fields.cause.filter(|_| fields.message.is_some());
-        let mut parsed = match fields.message {
+        let mut fields = fields.unwrap_or_default();
+        let mut parsed = match fields.message.take() {
             Some((_, message)) if depth < DEPTH_MAX => match message {
                 Cow::Borrowed(message) => Self::read(message, depth + 1),
                 Cow::Owned(message) => ParsedLine::read(&message, depth + 1).into_owned(),
@@ -106,13 +132,9 @@ impl<'a> ParsedLine<'a> {
             }),
         };
 
-        if let Some(cause) = cause {
-            parsed.message = format!("{} {cause}", parsed.message).into();
-        }
-        let level = fields.level.map(|(_, level)| level);
-        parsed.level = level.max(parsed.level).or_else(|| find_level_prefix(line));
-        parsed.status_level = fields.status_level.or(parsed.status_level);
-        parsed.trace_id = fields.trace_id.or(parsed.trace_id);
+        parsed.add_fields(fields);
+        parsed.causes.append(&CauseChain::from_text(stack_trace));
+        parsed.level = parsed.level.or_else(|| find_level_prefix(line));
         parsed
     }
 
@@ -150,6 +172,7 @@ impl<'a> ParsedLine<'a> {
         ParsedLine {
             message: self.message.into_owned().into(),
             trace_id: self.trace_id.map(|id| id.into_owned().into()),
+            causes: self.causes,
             level: self.level,
             status_level: self.status_level,
             is_record: self.is_record,
@@ -160,7 +183,7 @@ impl<'a> ParsedLine<'a> {
 /// Reads the status in other access logs, such as HAProxy's. They have a method before a path, and
 /// the status precedes the sizes and durations.
 fn find_request_status(line: &str) -> Option<LogLevel> {
-    let words = || line.split_ascii_whitespace().take(WORDS_MAX);
+    let words = || line.split_ascii_whitespace().take(MESSAGE_WORDS_MAX);
     let is_method = |word: &str| {
         let word = word.trim_start_matches('"');
         matches!(
@@ -205,11 +228,30 @@ fn find_level_prefix(line: &str) -> Option<LogLevel> {
     }
 }
 
+/// The object that a field belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FieldScope {
+    Line,
+    /// Its `code` is a status.
+    Status,
+    /// [`ExceptionFields`] has read it, except for a status.
+    Exception,
+}
+
+fn is_status_key(key: &str) -> bool {
+    STATUS_KEYS.iter().any(|name| {
+        let parts = key.split_at_checked(key.len().saturating_sub(name.len()));
+        parts.is_some_and(|(prefix, last)| {
+            last.eq_ignore_ascii_case(name) && (prefix.is_empty() || prefix.ends_with(['.', '_']))
+        })
+    })
+}
+
 /// The known fields of a line. A level and a message come with their rank, of which the lowest wins.
 #[derive(Default)]
 struct LineFields<'a> {
     message: Option<((usize, usize), Cow<'a, str>)>,
-    cause: Option<Cow<'a, str>>,
+    exception: ExceptionFields,
     level: Option<((usize, usize), LogLevel)>,
     status_level: Option<LogLevel>,
     trace_id: Option<Cow<'a, str>>,
@@ -225,16 +267,17 @@ impl<'a> LineFields<'a> {
         }
         let (prefix, object) = line.split_at(line.find('{')?);
         let mut fields = Self::default();
-        fields.read_object(object, 0);
+        fields.read_object(object, FieldScope::Line, 0);
         fields.is_record = prefix.trim().is_empty();
         // An object at the end of a message is only its argument.
         (fields.is_record || fields.level.is_some() && fields.message.is_some()).then_some(fields)
     }
 
     /// A syntax error keeps the fields before it.
-    fn read_object(&mut self, object: &'a str, depth: usize) {
+    fn read_object(&mut self, object: &'a str, scope: FieldScope, depth: usize) {
         let visitor = ObjectVisitor {
             fields: self,
+            scope,
             depth,
         };
         let _ = serde_json::Deserializer::from_str(object).deserialize_map(visitor);
@@ -244,7 +287,7 @@ impl<'a> LineFields<'a> {
         let before_pairs = &line[..memchr::memchr(b'=', line.as_bytes())?];
         let mut fields = Self::default();
         for (key, value) in LogfmtPairs::new(line).filter(|(_, value)| !value.is_empty()) {
-            fields.add(key, 0, || Some(value));
+            fields.add(key, FieldScope::Line, 0, || Some(value));
         }
         fields.is_record = !before_pairs.contains([' ', '|']);
         // As above, `message=timeout` after a sentence is an argument.
@@ -254,13 +297,47 @@ impl<'a> LineFields<'a> {
         Some(fields)
     }
 
-    fn add(&mut self, key: &str, depth: usize, value: impl FnOnce() -> Option<Cow<'a, str>>) {
+    /// Adds an object or an array in JSON.
+    fn add_nested(&mut self, key: &str, scope: FieldScope, depth: usize, json: &'a str) {
+        let is_exception =
+            scope == FieldScope::Exception || self.exception.add(key, || Some(json.into()));
+        let scope = if is_exception {
+            FieldScope::Exception
+        } else if is_status_key(key) {
+            FieldScope::Status
+        } else {
+            FieldScope::Line
+        };
+        if depth < DEPTH_MAX && json.starts_with('{') {
+            self.read_object(json, scope, depth + 1);
+        }
+    }
+
+    fn add(
+        &mut self,
+        key: &str,
+        scope: FieldScope,
+        depth: usize,
+        value: impl FnOnce() -> Option<Cow<'a, str>>,
+    ) {
         let rank_in = |keys: &[&str]| {
             let position = keys
                 .iter()
                 .position(|known| known.eq_ignore_ascii_case(key));
             position.map(|position| (depth, position))
         };
+        if is_status_key(key) || scope == FieldScope::Status && key.eq_ignore_ascii_case("code") {
+            // Datadog's loggers write the level here.
+            let level = value().and_then(|status| {
+                LogLevel::from_http_status(&status).or_else(|| LogLevel::from_word(&status))
+            });
+            self.status_level = self.status_level.max(level);
+            return;
+        }
+        if scope == FieldScope::Exception {
+            return;
+        }
+
         if let Some(rank) = rank_in(MESSAGE_KEYS) {
             if self.message.as_ref().is_none_or(|(best, _)| rank < *best)
                 && let Some(message) = value().filter(|message| !message.is_empty())
@@ -275,16 +352,10 @@ impl<'a> LineFields<'a> {
             {
                 self.level = Some((rank, level));
             }
-        } else if rank_in(STATUS_KEYS).is_some() {
-            // Datadog's loggers write the level here.
-            let level = value().and_then(|status| {
-                LogLevel::from_http_status(&status).or_else(|| LogLevel::from_word(&status))
-            });
-            self.status_level = self.status_level.max(level);
-        } else if rank_in(CAUSE_KEYS).is_some() {
-            self.cause = value();
         } else if rank_in(TRACE_KEYS).is_some() {
             self.trace_id = value();
+        } else {
+            self.exception.add(key, value);
         }
     }
 }
@@ -295,6 +366,7 @@ struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
 struct ObjectVisitor<'f, 'a> {
     fields: &'f mut LineFields<'a>,
+    scope: FieldScope,
     depth: usize,
 }
 
@@ -309,15 +381,20 @@ impl<'a> Visitor<'a> for ObjectVisitor<'_, 'a> {
         while let Some((JsonString(key), value)) = map.next_entry::<JsonString, &RawValue>()? {
             let value = value.get();
             match value.as_bytes().first() {
-                Some(b'{') if self.depth < DEPTH_MAX => {
-                    self.fields.read_object(value, self.depth + 1);
-                }
-                Some(b'"') => self.fields.add(&key, self.depth, || {
+                Some(b'{' | b'[') => self.fields.add_nested(&key, self.scope, self.depth, value),
+                Some(b'"') => self.fields.add(&key, self.scope, self.depth, || {
                     serde_json::from_str(value)
                         .ok()
                         .map(|JsonString(text)| text)
                 }),
-                Some(b'0'..=b'9') => self.fields.add(&key, self.depth, || Some(value.into())),
+                Some(b'0'..=b'9') => {
+                    self.fields
+                        .add(&key, self.scope, self.depth, || Some(value.into()));
+                }
+                // `"error": true` is part of a pattern, but no message.
+                Some(b't' | b'f') if self.scope != FieldScope::Exception => {
+                    self.fields.exception.add(&key, || Some(value.into()));
+                }
                 _ => {}
             }
         }

@@ -1,3 +1,4 @@
+mod encodings;
 mod styles;
 
 use super::*;
@@ -25,7 +26,7 @@ fn formats_give_their_level_and_words() {
         (
             r#"{"level":50,"err":{"message":"inner"},"msg":"failed"}"#,
             Error,
-            "failed",
+            "failed inner",
         ),
         (
             r#"{"log":{"level":"error"},"message":"disk full"}"#,
@@ -168,6 +169,7 @@ fn higher_level_in_the_line_replaces_the_accompanying_one() {
         let mut candidates = crate::Candidates::collect(&tally, 1, [(); 0].into_iter(), |_, ()| {});
         candidates.push(&crate::LogLine {
             text,
+            attributes: &[],
             bytes: text.len(),
             time: 0,
             level: Some(Info),
@@ -197,8 +199,31 @@ fn trace_id_is_read_from_json_and_logfmt() {
 #[test]
 fn any_sequence_of_fragments_has_a_bounded_pattern() {
     let fragments = [
-        "{", "}", "\"", "\"msg\":", "=", " ", ":", "a", "7", "é", "用", "\x1b", "<", ">", "\\",
-        " HTTP/", "\" 200", "]", "level=", "'",
+        "{",
+        "}",
+        "\"",
+        "\"msg\":",
+        "=",
+        " ",
+        ":",
+        "a",
+        "7",
+        "é",
+        "用",
+        "\x1b",
+        "<",
+        ">",
+        "\\",
+        " HTTP/",
+        "\" 200",
+        "]",
+        "level=",
+        "'",
+        "\n",
+        "\n\tat ",
+        "\"err\":",
+        "[",
+        "Caused by:",
     ];
     for seed in 0..20_000_u64 {
         let pick = |index: u64| xxh3_64_with_seed(&index.to_le_bytes(), seed) as usize;

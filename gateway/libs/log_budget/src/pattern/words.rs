@@ -72,9 +72,11 @@ impl<'a> MessageTokens<'a> {
 
         let follows_status = std::mem::replace(&mut self.expects_status, announces_status(word));
         let is_status = follows_status && word.parse::<u16>().is_ok();
-        let varies = word
-            .contains(|part: char| part.is_numeric() || matches!(part, '/' | '\\' | '@'))
-            || !self.is_record && self.is_value(start, end);
+        // The name of a type, such as `AmazonS3Exception`, can contain a digit.
+        let is_type = word.ends_with("Exception") || word.ends_with("Error");
+        let varies = word.contains(|part: char| {
+            part.is_numeric() && !is_type || matches!(part, '/' | '\\' | '@')
+        }) || !self.is_record && self.is_value(start, end);
         Some(if is_status || !varies {
             MessageToken::Word(word)
         } else {

@@ -6,7 +6,7 @@ use protos::StateCharge;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    BudgetKey, Candidates, LineTally, LogLine, NodeDemand, PeerDemand, TenantBudget, Verdict,
+    BudgetKey, Candidates, LineTally, LogLine, NodeDemand, PeerReports, TenantBudget, Verdict,
 };
 
 pub(super) const BUDGET: f64 = 20_000.0;
@@ -32,7 +32,12 @@ pub(super) struct SimulatedSender {
     node: usize,
     seconds: Range<i64>,
     ticks_per_batch: i64,
+    phase_seconds: i64,
     lag_seconds: i64,
+    /// The seconds of lines that it sends in one second.
+    speed: i64,
+    /// Whether each batch goes to the next node.
+    rotates: bool,
     has_times: bool,
     is_exempt: bool,
     unwritten_bytes: f64,
@@ -53,7 +58,10 @@ impl SimulatedSender {
             node: 0,
             seconds: 0..i64::MAX,
             ticks_per_batch: 1,
+            phase_seconds: 0,
             lag_seconds: 0,
+            speed: 1,
+            rotates: false,
             has_times: true,
             is_exempt: false,
             unwritten_bytes: 0.0,
@@ -85,6 +93,22 @@ impl SimulatedSender {
         }
     }
 
+    pub(super) fn with_phase(mut self, seconds: i64) -> Self {
+        self.phase_seconds = seconds;
+        self
+    }
+
+    /// Sends the lines of the last `seconds` at `speed` times their rate, and then stops.
+    pub(super) fn backlog(mut self, seconds: i64, speed: i64) -> Self {
+        self.speed = speed;
+        self.late(seconds).during(0..seconds / speed)
+    }
+
+    pub(super) fn rotating(mut self) -> Self {
+        self.rotates = true;
+        self
+    }
+
     pub(super) fn without_times(mut self) -> Self {
         self.has_times = false;
         self
@@ -99,9 +123,10 @@ impl SimulatedSender {
         self.lines > 0 && !self.is_kept.contains(&false) && self.restored_lines == self.lines as f64
     }
 
-    fn write_lines(&mut self, now: i64) {
+    fn write_lines(&mut self, tick: i64) {
         self.unwritten_bytes += self.budgets * BUDGET / TICKS_PER_SECOND as f64;
-        let time = i64::from(self.has_times) * (now - self.lag_seconds * TICKS_PER_SECOND * TICK);
+        let time = ((START_SECOND - self.lag_seconds) * TICKS_PER_SECOND + tick) * TICK;
+        let time = i64::from(self.has_times) * time;
         loop {
             let line = (self.line)(self.lines + self.batch.len() as u64);
             if line.len() as f64 > self.unwritten_bytes {
@@ -124,6 +149,7 @@ impl SimulatedSender {
         let candidates = Candidates::collect(&tally, BUDGET as u64, lines, |all, (time, text)| {
             all.push(&LogLine {
                 text,
+                attributes: &[],
                 bytes: text.len(),
                 time: if *time == 0 { now } else { *time },
                 level: None,
@@ -156,6 +182,7 @@ pub(super) struct SimulatedCluster {
     /// How often each batch is refused before it is stored.
     pub(super) refusals: usize,
     pub(super) is_partitioned: bool,
+    pub(super) report_entries: usize,
     reports: Vec<Vec<(u64, f64)>>,
     tick: i64,
 }
@@ -168,6 +195,7 @@ impl SimulatedCluster {
             senders,
             refusals: 0,
             is_partitioned: false,
+            report_entries: 256,
             reports: vec![Vec::new(); nodes],
             tick: 0,
         }
@@ -189,9 +217,13 @@ impl SimulatedCluster {
             let now = (START_SECOND * TICKS_PER_SECOND + self.tick) * TICK;
             for sender in &mut self.senders {
                 if sender.seconds.contains(&(self.tick / TICKS_PER_SECOND)) {
-                    sender.write_lines(now);
+                    for step in 0..sender.speed {
+                        sender.write_lines(self.tick * sender.speed + step);
+                    }
                 }
-                if (self.tick + 1) % sender.ticks_per_batch == 0 && !sender.batch.is_empty() {
+                let ticks = self.tick + 1 + sender.phase_seconds * TICKS_PER_SECOND;
+                if ticks % sender.ticks_per_batch == 0 && !sender.batch.is_empty() {
+                    sender.node = (sender.node + usize::from(sender.rotates)) % self.nodes.len();
                     let node = &mut self.nodes[sender.node];
                     for _ in 0..self.refusals {
                         let (tally, _) = sender.attempt(node, now);
@@ -218,12 +250,10 @@ impl SimulatedCluster {
                     *sums.entry(*key).or_default() += value;
                 }
             }
-            let peers = PeerDemand::decode(sums.into_iter())
-                .remove(&key)
-                .unwrap_or_default();
+            let peers = PeerReports::decode(sums.into_iter()).take(key);
             let mut own = NodeDemand::default();
             node.exchange(now, key, peers, &mut own);
-            self.reports[index] = own.encode(30, 0.01);
+            self.reports[index] = own.encode(self.report_entries, 0.01);
         }
     }
 }

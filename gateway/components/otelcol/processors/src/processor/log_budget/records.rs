@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use data_encoding::HEXLOWER;
-use log_budget::{Candidates, LEVEL_KEYS, LineTally, LogLevel, LogLine, TRACE_KEYS, Verdict};
+use log_budget::{Candidates, LineTally, LogLevel, LogLine, Verdict};
 use protos::{
-    AttributeValue, LogRecord, MemoryMeter, Resource, Signal, Value,
+    AttributeValue, Fields, LogRecord, MemoryMeter, Resource, Signal, Value,
     edit::{Encoded, Message, edit_metered},
     resources,
 };
@@ -14,7 +14,13 @@ use support::line_budget::{SAMPLE_RATE, prior_sample_rate, write_service_part};
 /// Field numbers of `LogRecord`.
 const TIME: u32 = 1;
 const BODY: u32 = 5;
+const ATTRIBUTE: u32 = 6;
 const OBSERVED_TIME: u32 = 11;
+const EVENT_NAME: u32 = 12;
+
+/// Field numbers of `KeyValue`.
+const KEY: u32 = 1;
+const VALUE: u32 = 2;
 
 /// The field number of a string in `AnyValue`.
 const STRING_VALUE: u32 = 1;
@@ -47,22 +53,33 @@ impl RecordCost {
             match (field.number, field.value) {
                 (TIME, Value::Fixed64(time)) => cost.time = nanoseconds(time),
                 (OBSERVED_TIME, Value::Fixed64(time)) => cost.observed_time = nanoseconds(time),
-                (BODY, Value::Bytes(body)) => {
-                    let text = protos::Fields::new(body).find(|value| value.number == STRING_VALUE);
-                    cost.bytes = text
-                        .and_then(|text| text.value.bytes())
-                        .unwrap_or(body)
-                        .len();
-                }
+                (BODY, Value::Bytes(body)) => cost.bytes += value_size(body),
+                (ATTRIBUTE, Value::Bytes(attribute)) => cost.bytes += attribute_size(attribute),
+                (EVENT_NAME, Value::Bytes(name)) => cost.bytes += name.len(),
                 _ => {}
             }
         }
-        // An event without a body has its content in the attributes.
-        if cost.bytes == 0 {
-            cost.bytes = record.bytes().len();
-        }
         cost
     }
+}
+
+/// The length of a string, or else of the encoded `AnyValue`.
+#[inline]
+fn value_size(value: &[u8]) -> usize {
+    let text = Fields::new(value).find(|field| field.number == STRING_VALUE);
+    text.and_then(|text| text.value.bytes())
+        .unwrap_or(value)
+        .len()
+}
+
+#[inline]
+fn attribute_size(attribute: &[u8]) -> usize {
+    let sizes = Fields::new(attribute).map(|field| match (field.number, field.value) {
+        (KEY, Value::Bytes(key)) => key.len(),
+        (VALUE, Value::Bytes(value)) => value_size(value),
+        _ => 0,
+    });
+    sizes.sum()
 }
 
 /// Counts the records by the service that the attributes `by` name.
@@ -103,13 +120,9 @@ pub(super) fn add_candidate(
     record: LogRecord<'_>,
     is_exempt: impl FnOnce(&str) -> bool,
 ) {
-    let find = |keys: &[&str]| {
-        let is_listed = |name: &str| keys.iter().any(|key| key.eq_ignore_ascii_case(name));
-        let attribute = record
-            .attributes()
-            .find(|attribute| is_listed(attribute.key));
-        attribute.map(|attribute| attribute.value.to_text())
-    };
+    let attributes: Vec<_> = (record.attributes())
+        .map(|attribute| (attribute.key, attribute.value.to_text()))
+        .collect();
     let mut text = record.body().to_text();
     if text.is_empty() {
         text = match record.event_name() {
@@ -121,6 +134,7 @@ pub(super) fn add_candidate(
     let cost = RecordCost::new(record);
     candidates.push(&LogLine {
         text: &text,
+        attributes: &attributes,
         bytes: cost.bytes,
         time: if cost.time == 0 {
             cost.observed_time
@@ -128,10 +142,9 @@ pub(super) fn add_candidate(
             cost.time
         },
         level: LogLevel::from_severity_number(record.severity_number())
-            .or_else(|| LogLevel::from_field(record.severity_text()))
-            .or_else(|| LogLevel::from_field(&find(LEVEL_KEYS)?)),
+            .or_else(|| LogLevel::from_field(record.severity_text())),
         trace_id: match record.trace_id() {
-            [] => find(TRACE_KEYS),
+            [] => None,
             id => Some(HEXLOWER.encode(id).into()),
         },
         sample_rate: find_sample_rate(record),
@@ -183,4 +196,68 @@ fn edit_records(
         });
     });
     edited.unwrap_or_else(|| body.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use log_budget::TenantBudget;
+    use protos::{StateCharge, write};
+
+    use super::*;
+    use crate::processor::threshold::Randomness;
+
+    const TRACE_ID: u32 = 9;
+
+    fn field(number: u32, content: &[u8]) -> Vec<u8> {
+        let mut message = Vec::new();
+        write::bytes(&mut message, number, content);
+        message
+    }
+
+    #[test]
+    fn body_and_attributes_are_charged() {
+        let value = field(VALUE, &field(STRING_VALUE, &[b'x'; 300]));
+        let record = [
+            field(BODY, &field(STRING_VALUE, b"failed")),
+            field(ATTRIBUTE, &[field(KEY, b"stack"), value].concat()),
+            field(TRACE_ID, &[1; 16]),
+        ];
+        let cost = RecordCost::new(LogRecord::new(&record.concat()));
+        assert_eq!(cost.bytes, "failed".len() + "stack".len() + 300);
+    }
+
+    #[test]
+    fn traces_are_kept_in_the_order_of_the_samplers_randomness() {
+        const BUDGET: u64 = 1000;
+        const SECOND: i64 = 1_800_000_000;
+
+        let ids: Vec<_> = (1..=2000_u128).map(u128::to_be_bytes).collect();
+        let body = field(BODY, &field(STRING_VALUE, b"order"));
+        let records: Vec<_> = (ids.iter())
+            .flat_map(|id| field(2, &[body.as_slice(), &field(TRACE_ID, id)].concat()))
+            .collect();
+        let request = field(1, &field(2, &records));
+
+        let mut budget = TenantBudget::new(SECOND, StateCharge::default()).unwrap();
+        let mut tally = tally(&request, &[], SECOND * 1_000_000_000);
+        budget.count(&mut tally, BUDGET);
+        let candidates = Candidates::collect(&tally, BUDGET, all(&request), |all, (_, record)| {
+            add_candidate(all, record, |_| false);
+        });
+        let verdicts = budget.select(&mut tally, candidates).verdicts;
+
+        // The first lines of a pattern always pass.
+        let mut outcomes: Vec<_> = (ids.iter().zip(verdicts).skip(5))
+            .map(|(id, verdict)| {
+                (
+                    Randomness::of_hashed_trace(id).text(),
+                    verdict != Verdict::Overflow,
+                )
+            })
+            .collect();
+        outcomes.sort();
+        assert!(outcomes.is_sorted_by_key(|(_, is_kept)| *is_kept));
+        let kept = outcomes.iter().filter(|(_, is_kept)| *is_kept).count();
+        assert!((900..1100).contains(&kept), "{kept}");
+    }
 }
