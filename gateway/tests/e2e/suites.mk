@@ -184,6 +184,7 @@ log-budget: tested
 	$(E2E)/backends/build $(TOOLS)/backends victoria-logs
 	$(PYTHON) $(E2E)/log_budget/survival.py $(TESTED)
 	PATH=$(TOOLS)/backends:$$PATH; $(PYTHON) $(E2E)/log_budget/flood.py $(TESTED) "$$(command -v victoria-logs)" $(ARGS)
+	PATH=$(TOOLS)/backends:$$PATH; $(PYTHON) $(E2E)/log_budget/flood.py $(TESTED) "$$(command -v victoria-logs)" --spread $(ARGS)
 
 ordinary-day: tested kubernetes-tools
 	$(E2E)/ordinary_day/run $(TESTED) $(TOOLS) $(ARGS)

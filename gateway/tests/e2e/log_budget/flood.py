@@ -1,5 +1,7 @@
 """Floods one of three nodes with ten times the log budget, kills it, and checks what VictoriaLogs stored.
 
+With --spread, there are five nodes whose receivers do not route, and 40 services that send each batch to the next node.
+
 Tenant 1 uses stage.budget, and tenant 2 otelcol.processor.log_budget. A limiter before VictoriaLogs allows each twice
 its budget. The overflow goes to other accounts of the same VictoriaLogs, without a limit.
 """
@@ -22,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from pipelines import render_budgets
+from pipelines import disable_routing, render_budgets
 from ports import free_ports
 from protocols import PATHS, decode_lines, encode_request, post
 from servers import CortenNode, serve, wait_until_quiet, wait_until_ready
@@ -37,7 +39,6 @@ from styles import (
 
 BUDGET = 30_000
 PROTOCOLS = {"1": "loki", "2": "otlp"}
-BATCH_SECONDS = 0.25
 DOWN_SECONDS = 5
 # Lines from this long before the kill to this long after it are outside the checks of latency and volume.
 KILL_MARGINS = (5, 30)
@@ -48,6 +49,25 @@ class SentLine(NamedTuple):
     role: str
     time: float
     size: int
+
+
+class SenderPlan(NamedTuple):
+    service: str
+    style: str
+    role: str
+    node: int
+    budgets: float
+
+
+def plan_senders(flood_style: str, is_spread: bool) -> list[SenderPlan]:
+    flood = SenderPlan("checkout", flood_style, "flood", 0, 2 if is_spread else 10)
+    plans = [flood, flood._replace(role="rare", budgets=0.005)]
+    if not is_spread:
+        return plans + [SenderPlan(style, style, "quiet", index % 3, 0.08) for index, style in enumerate(STYLES)]
+    # The fair share is 0.028 of the budget.
+    for index, (role, budgets) in enumerate([("quiet", 0.015)] * 9 + [("busy", 0.045)] * 30):
+        plans.append(SenderPlan(f"{role}-{index}", STYLES[index % len(STYLES)], role, index, budgets))
+    return plans
 
 
 class RateLimiter:
@@ -83,30 +103,35 @@ class RateLimiter:
 
 
 class LogSenders:
-    """Each sender prefers one node, and retries on the next until its lines are acknowledged."""
+    """Each sender prefers one node or takes all in turn, and retries on the next until its lines are acknowledged."""
 
-    def __init__(self, nodes: list[CortenNode], seconds: float) -> None:
+    def __init__(self, nodes: list[CortenNode], seconds: float, is_spread: bool) -> None:
         self.nodes = nodes
+        self.is_spread = is_spread
         self.start = time.time()
         self.seconds = seconds
         self.line_ids = itertools.count()
         self.acknowledged: dict[int, SentLine] = {}
 
-    def run(self, tenant: str, service: str, style: str, role: str, node: int, budgets: float) -> None:
+    def run(self, tenant: str, plan: SenderPlan) -> None:
+        service, style, role, node, budgets = plan
         rng = random.Random(f"{tenant} {service} {role}")
-        kinds = {"flood": [RETRY_KIND], "rare": RARE_ERROR_KINDS, "quiet": range(len(KINDS))}[role]
+        kinds = {"flood": [RETRY_KIND], "rare": RARE_ERROR_KINDS}.get(role, range(len(KINDS)))
+        batch_seconds = 1 if self.is_spread else 0.25
+        start = self.start + rng.random() * batch_seconds * self.is_spread
         unwritten = 0.0
-        for tick in range(1, int(self.seconds / BATCH_SECONDS) + 1):
-            moment = self.start + tick * BATCH_SECONDS
+        for tick in range(1, int(self.seconds / batch_seconds) + 1):
+            moment = start + tick * batch_seconds
             time.sleep(max(0, moment - time.time()))
-            unwritten += budgets * BUDGET * BATCH_SECONDS
+            unwritten += budgets * BUDGET * batch_seconds
             lines = {}
             while unwritten > 0:
                 line_id = next(self.line_ids)
                 lines[line_id] = render_line(style, rng.choice(kinds), line_id, moment, rng)
                 unwritten -= len(lines[line_id])
             if lines:
-                self.deliver(tenant, node, encode_request(PROTOCOLS[tenant], service, [(moment, text) for text in lines.values()]))
+                body = encode_request(PROTOCOLS[tenant], service, [(moment, text) for text in lines.values()])
+                self.deliver(tenant, node + tick * self.is_spread, body)
                 self.acknowledged.update({key: SentLine(tenant, role, moment, len(text)) for key, text in lines.items()})
 
     def deliver(self, tenant: str, node: int, body: bytes) -> None:
@@ -156,10 +181,12 @@ def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_
     return all(passes for _, _, passes in checks)
 
 
-def start_cluster(corten: str, directory: Path, backend: str, cleanup: contextlib.ExitStack) -> list[CortenNode]:
+def start_cluster(corten: str, directory: Path, backend: str, is_spread: bool, cleanup: contextlib.ExitStack) -> list[CortenNode]:
     (directory / "key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
     config = render_budgets(backend, BUDGET, has_archive=True)
-    nodes = [CortenNode(corten, directory / f"node-{index}", config, cleanup) for index in range(3)]
+    if is_spread:
+        config = disable_routing(config)
+    nodes = [CortenNode(corten, directory / f"node-{index}", config, cleanup) for index in range(5 if is_spread else 3)]
     for node in nodes:
         node.command += [
             "--cluster.enabled", f"--cluster.key-file={directory}/key", f"--cluster.node-name={node.directory.name}",
@@ -177,6 +204,7 @@ def main() -> None:
     parser.add_argument("victoria_logs", type=os.path.abspath)
     parser.add_argument("--seconds", type=int, default=300, choices=range(150, 3601), metavar="150..3600")
     parser.add_argument("--styles", nargs=2, choices=STYLES, default=["java", "go-json"], help="of each tenant's flood")
+    parser.add_argument("--spread", action="store_true")
     arguments = parser.parse_args()
 
     with contextlib.ExitStack() as cleanup:
@@ -187,13 +215,11 @@ def main() -> None:
         cleanup.callback(victoria.kill)
         wait_until_ready(f"http://127.0.0.1:{port}/health", victoria)
         limiter = RateLimiter(port)
-        nodes = start_cluster(arguments.corten, directory, cleanup.enter_context(serve(limiter.handle)), cleanup)
+        backend = cleanup.enter_context(serve(limiter.handle))
+        nodes = start_cluster(arguments.corten, directory, backend, arguments.spread, cleanup)
 
-        senders = LogSenders(nodes, arguments.seconds)
-        plans = []
-        for tenant, flood_style in zip(PROTOCOLS, arguments.styles):
-            plans += [(tenant, "checkout", flood_style, "flood", 0, 10), (tenant, "checkout", flood_style, "rare", 0, 0.005)]
-            plans += [(tenant, style, style, "quiet", index % 3, 0.08) for index, style in enumerate(STYLES)]
+        senders = LogSenders(nodes, arguments.seconds, arguments.spread)
+        plans = [(tenant, plan) for tenant, style in zip(PROTOCOLS, arguments.styles) for plan in plan_senders(style, arguments.spread)]
         with ThreadPoolExecutor(len(plans)) as pool:
             runs = [pool.submit(senders.run, *plan) for plan in plans]
             time.sleep(arguments.seconds * 0.6)

@@ -32,6 +32,12 @@ def render_pipelines(backend: str, stages: str, processor: str, arguments: str) 
     return config + "\n"
 
 
+def disable_routing(config: str) -> str:
+    """Keeps lines on the node that has received them."""
+    assert config.count("\thttp {") == 2
+    return config.replace("\thttp {", "\tclustering { enabled = false }\n\thttp {")
+
+
 def render_budgets(backend: str, budget: int, has_archive: bool = False) -> str:
     arguments = f'bytes_per_second = "{budget}B"\n'
     loki_overflow = "overflow_to = [loki.write.archive.receiver]\n" * has_archive
