@@ -100,6 +100,7 @@ tenant-faults:      binaries  ; $(LOADTEST) faults tenants --gateway $(CORTEN) $
 tenant-idle:        optimised ; $(PYTHON) $(E2E)/tenants/idle.py $(CORTEN) $(ARGS)
 tenants:            binaries  ; $(LOADTEST) tenants --gateway $(CORTEN) $(ARGS)
 tier-prometheus:    tested    ; $(E2E)/prometheus/run $(TESTED) tier
+trace-logs:         tested    ; $(E2E)/trace_logs/run $(TESTED) $(TOOLS) $(ARGS)
 ui:                 tested    ; $(E2E)/ui/run $(TESTED) "$(PICTURES)" $(ARGS)
 upstream-exporters: tested    ; $(E2E)/exporters_compare/run-upstream $(TESTED) $(TOOLS) $(ARGS)
 $(FAULTS):          binaries  ; $(LOADTEST) faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
@@ -133,6 +134,9 @@ bench-hop: optimised
 
 bench-log-budget: optimised
 	$(PYTHON) $(E2E)/log_budget/benchmark.py $(CORTEN) $(ARGS)
+
+bench-trace-logs: optimised
+	$(PYTHON) $(E2E)/trace_logs/benchmark.py $(CORTEN) $(ARGS)
 
 bench-latency: optimised
 	python3 -m venv $(TOOLS)/$@

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from pipelines import disable_routing, render_budgets
 from ports import free_ports
 from protocols import PATHS, decode_lines, encode_request, post
-from servers import CortenNode, serve, wait_until_quiet, wait_until_ready
+from servers import CortenNode, serve, start_cluster, wait_until_quiet, wait_until_ready
 from styles import (
     KINDS,
     RARE_ERROR_KINDS,
@@ -181,23 +181,6 @@ def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_
     return all(passes for _, _, passes in checks)
 
 
-def start_cluster(corten: str, directory: Path, backend: str, is_spread: bool, cleanup: contextlib.ExitStack) -> list[CortenNode]:
-    (directory / "key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
-    config = render_budgets(backend, BUDGET, has_archive=True)
-    if is_spread:
-        config = disable_routing(config)
-    nodes = [CortenNode(corten, directory / f"node-{index}", config, cleanup) for index in range(5 if is_spread else 3)]
-    for node in nodes:
-        node.command += [
-            "--cluster.enabled", f"--cluster.key-file={directory}/key", f"--cluster.node-name={node.directory.name}",
-            f"--cluster.advertise-address=127.0.0.1:{node.admin_port}",
-            "--cluster.join-addresses=" + ",".join(f"127.0.0.1:{peer.admin_port}" for peer in nodes),
-        ]  # fmt: skip
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(CortenNode.start, nodes))
-    return nodes
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("corten", type=os.path.abspath)
@@ -215,8 +198,9 @@ def main() -> None:
         cleanup.callback(victoria.kill)
         wait_until_ready(f"http://127.0.0.1:{port}/health", victoria)
         limiter = RateLimiter(port)
-        backend = cleanup.enter_context(serve(limiter.handle))
-        nodes = start_cluster(arguments.corten, directory, backend, arguments.spread, cleanup)
+        config = render_budgets(cleanup.enter_context(serve(limiter.handle)), BUDGET, has_archive=True)
+        config, size = (disable_routing(config), 5) if arguments.spread else (config, 3)
+        nodes = start_cluster(arguments.corten, directory, config, size, cleanup)
 
         senders = LogSenders(nodes, arguments.seconds, arguments.spread)
         plans = [(tenant, plan) for tenant, style in zip(PROTOCOLS, arguments.styles) for plan in plan_senders(style, arguments.spread)]

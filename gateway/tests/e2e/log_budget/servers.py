@@ -7,6 +7,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -56,13 +57,24 @@ def serve(handle: RequestHandler) -> Iterator[str]:
         protocol_version = "HTTP/1.1"
 
         def do_POST(self) -> None:
-            length = int(self.headers["Content-Length"])
+            self.send_response_only(handle(self.path, self.headers.get("X-Scope-OrgID", ""), self.read_body()))
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def read_body(self) -> bytes:
+            if length := self.headers["Content-Length"]:
+                return self.read_exactly(int(length))
+            # The Node SDK uses chunked transfer encoding.
+            chunks = []
+            while chunk := self.read_exactly(int(self.rfile.readline(), 16) + len(b"\r\n"))[:-2]:
+                chunks.append(chunk)
+            return b"".join(chunks)
+
+        def read_exactly(self, length: int) -> bytes:
             # A node that is killed leaves requests incomplete.
-            with contextlib.suppress(ConnectionError):
-                if len(body := self.rfile.read(length)) == length:
-                    self.send_response_only(handle(self.path, self.headers.get("X-Scope-OrgID", ""), body))
-                    self.send_header("Content-Length", "0")
-                    self.end_headers()
+            if len(data := self.rfile.read(length)) < length:
+                raise ConnectionResetError
+            return data
 
         def handle(self) -> None:
             with contextlib.suppress(ConnectionError):
@@ -82,3 +94,17 @@ def wait_until_quiet(count: Callable[[], int], seconds: float) -> None:
     while (current := count()) != previous:
         previous = current
         time.sleep(seconds)
+
+
+def start_cluster(corten: str, directory: Path, config: str, size: int, cleanup: contextlib.ExitStack) -> list[CortenNode]:
+    (directory / "key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
+    nodes = [CortenNode(corten, directory / f"node-{index}", config, cleanup) for index in range(size)]
+    for node in nodes:
+        node.command += [
+            "--cluster.enabled", f"--cluster.key-file={directory}/key", f"--cluster.node-name={node.directory.name}",
+            f"--cluster.advertise-address=127.0.0.1:{node.admin_port}",
+            "--cluster.join-addresses=" + ",".join(f"127.0.0.1:{peer.admin_port}" for peer in nodes),
+        ]  # fmt: skip
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(CortenNode.start, nodes))
+    return nodes
