@@ -56,6 +56,8 @@ pub struct Definition {
     pub stability: Stability,
     /// The names of its nested blocks that are in public preview.
     pub(super) preview_blocks: &'static [&'static str],
+    /// The same for arguments.
+    pub(super) preview_arguments: &'static [&'static str],
     /// Whether its blocks have labels.
     pub label: LabelRequirement,
     /// The schema of its arguments.
@@ -106,6 +108,7 @@ impl Definition {
             name,
             stability,
             preview_blocks: &[],
+            preview_arguments: &[],
             label: LabelRequirement::Required,
             arguments: <C::Arguments as syntax::Arguments>::schema,
             exports: <C::Exports as syntax::Exports>::schema,
@@ -148,6 +151,15 @@ impl Definition {
     pub const fn with_preview_blocks(self, preview_blocks: &'static [&'static str]) -> Self {
         Self {
             preview_blocks,
+            ..self
+        }
+    }
+
+    /// Marks arguments as public preview.
+    #[must_use]
+    pub const fn with_preview_arguments(self, preview_arguments: &'static [&'static str]) -> Self {
+        Self {
+            preview_arguments,
             ..self
         }
     }

@@ -9,7 +9,8 @@ use super::{
     upstream::{OutputOrigin, push_link},
 };
 use crate::batch::{
-    Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, RevisionHop, Signal, StagedWrites,
+    Batch, BatchContext, ConsumeFuture, Consumer, Refusal, RefusalCause, RevisionHop, Signal,
+    StagedWrites,
 };
 
 /// The consumers of an output.
@@ -85,6 +86,21 @@ impl Fanout {
     /// Whether there are no consumers.
     pub fn is_empty(&self) -> bool {
         self.ports.is_empty()
+    }
+
+    /// Whether there are no consumers for a batch, whose revision may have other ones.
+    pub fn is_empty_for(&self, context: &BatchContext) -> bool {
+        let (Some(origin), Some(revision)) = (&self.origin, &context.revision) else {
+            return self.is_empty();
+        };
+        // The batch is then refused, and retried once its revision is loaded.
+        let Ok(hop) = revision.hop(origin.port.id()) else {
+            return false;
+        };
+        match hop.as_ref().and_then(|hop| hop.outputs.as_ref()) {
+            Some(outputs) => outputs.iter().all(|(name, _)| name != origin.name),
+            None => self.is_empty(),
+        }
     }
 }
 

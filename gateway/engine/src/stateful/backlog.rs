@@ -252,12 +252,13 @@ impl InputBacklog {
         }
     }
 
-    /// Removes a queue that has no worker, with its journal. Returns false if data or
-    /// state has arrived in the meantime.
+    /// Removes a queue that has no worker, and the journal with a tenant's last queue. Returns false
+    /// if data or state has arrived in the meantime.
     #[boxed]
     async fn retire(&self, key: &QueueKey) -> bool {
         let services = self.ctx.services();
         let journal = services.wal().find_queue(&key.journal_name(self.ctx.id()));
+        let journal = journal.filter(|_| !self.has_other_signal(key));
         let Ok(journal) = journal.as_ref().map(wal::Queue::reader).transpose() else {
             return false;
         };
@@ -273,6 +274,14 @@ impl InputBacklog {
             remove_journal(services.wal(), journal).await;
         }
         true
+    }
+
+    fn has_other_signal(&self, key: &QueueKey) -> bool {
+        let queues = self.queues.lock();
+        Signal::ALL.into_iter().any(|signal| {
+            let tenant = key.tenant.clone();
+            signal != key.signal && queues.contains_key(&QueueKey { signal, tenant })
+        })
     }
 
     /// Opens the queues of earlier runs, and removes the journals that have no queue.

@@ -11,7 +11,7 @@ use super::waiting_input::WaitingInput;
 use crate::{
     batch::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
-        MetricUnit, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind, Signal,
+        MetricUnit, OtlpPayload, Payload, QueueKey, Refusal, RefusalKind, Signal, StagedWrites,
     },
     boxed,
     graph::{ComponentContext, MetricConsumers},
@@ -32,7 +32,9 @@ pub struct Checkpoint {
 /// Data for the next components. It tracks its progress, so that a retry repeats no part.
 pub struct Output {
     context: BatchContext,
-    parts: VecDeque<Payload>,
+    parts: VecDeque<OutputPart>,
+    /// Whether all parts share one commit.
+    is_atomic: bool,
     checkpoint: Checkpoint,
     /// The signal of the last part that was submitted.
     pub(super) signal: Signal,
@@ -41,13 +43,41 @@ pub struct Output {
     _charge: Option<StateCharge>,
 }
 
+struct OutputPart {
+    payload: Payload,
+    /// Replaces the consumer of the path.
+    consumer: Option<Arc<dyn Consumer>>,
+}
+
 impl Output {
     /// Creates an output of the parts that are not empty. Without any, only the checkpoint is
     /// committed.
     pub fn new(context: BatchContext, parts: impl IntoIterator<Item = Payload>) -> Self {
+        Self::of_parts(context, parts.into_iter().map(|payload| (None, payload)))
+    }
+
+    /// Like [`Output::new`], with a consumer for each part. All parts share one commit, unless that is
+    /// refused permanently.
+    pub fn routed(
+        context: BatchContext,
+        parts: impl IntoIterator<Item = (Arc<dyn Consumer>, Payload)>,
+    ) -> Self {
+        let parts = parts.into_iter().map(|(to, payload)| (Some(to), payload));
+        Self {
+            is_atomic: true,
+            ..Self::of_parts(context, parts)
+        }
+    }
+
+    fn of_parts(
+        context: BatchContext,
+        parts: impl Iterator<Item = (Option<Arc<dyn Consumer>>, Payload)>,
+    ) -> Self {
+        let parts = parts.map(|(consumer, payload)| OutputPart { payload, consumer });
         Self {
             context,
-            parts: parts.into_iter().filter(|part| part.items() > 0).collect(),
+            parts: parts.filter(|part| part.payload.items() > 0).collect(),
+            is_atomic: false,
             checkpoint: Checkpoint::default(),
             signal: Signal::Metrics,
             refused: Vec::new(),
@@ -89,12 +119,16 @@ impl Output {
                 ..Checkpoint::default()
             }),
             (0 | 1, _) => Some(self.checkpoint.clone()),
+            _ if self.is_atomic => Some(self.checkpoint.clone()),
             _ => Some(Checkpoint::default()),
         }
     }
 
     /// Removes what the last commit has stored.
     fn advance(&mut self) {
+        if self.is_atomic {
+            self.parts.truncate(1);
+        }
         if self.parts.pop_front().is_none() && self.checkpoint.appends.len() > 1 {
             self.checkpoint.appends.remove(0);
         } else if self.parts.is_empty() {
@@ -166,6 +200,10 @@ impl OutputPath {
                 output.advance();
                 continue;
             };
+            // Only separate commits show which part is at fault.
+            if !refusal.is_retryable() && std::mem::take(&mut output.is_atomic) {
+                continue;
+            }
             // Input is acknowledged after its checkpoint, so that is never dropped.
             let Some(part) = output.parts.pop_front_if(|_| !refusal.is_retryable()) else {
                 self.log_retry(output, &refusal);
@@ -174,13 +212,15 @@ impl OutputPath {
 
             let is_too_large = refusal.kind == RefusalKind::TooLarge;
             if is_too_large
-                && let Some(halves) = part.halves(output_unit(&self.ctx, &output.context))
+                && let Some(halves) = part.payload.halves(output_unit(&self.ctx, &output.context))
             {
-                for half in halves.into_iter().rev() {
-                    output.parts.push_front(half);
+                for payload in halves.into_iter().rev() {
+                    let consumer = part.consumer.clone();
+                    output.parts.push_front(OutputPart { payload, consumer });
                 }
             } else {
-                let (tenant, signal, items) = (&output.context.tenant, output.signal, part.items());
+                let (tenant, signal) = (&output.context.tenant, output.signal);
+                let items = part.payload.items();
                 tracing::error!(component = %self.ctx.id(), %tenant, items, "dropping {signal} after a permanent error: {refusal}");
                 output.refused.push((refusal.reason, items));
             }
@@ -195,15 +235,23 @@ impl OutputPath {
         checkpoint: Checkpoint,
     ) -> Result<(), Refusal> {
         let no_items = || OtlpPayload::plain(protos::Signal::Metrics, 0, Bytes::new()).into();
+        let count = if output.is_atomic { usize::MAX } else { 1 };
+        let mut parts = output.parts.iter().take(count).map(|part| {
+            let consumer = part.consumer.as_ref().unwrap_or(&self.consumer);
+            (consumer.clone(), part.payload.clone())
+        });
+        let first = parts.next();
+        let others = parts.collect();
+        let (first, payload) = first.unwrap_or_else(|| (self.consumer.clone(), no_items()));
         let batch = Batch {
             context: output.context.clone(),
-            payload: output.parts.front().cloned().unwrap_or_else(no_items),
+            payload,
         };
         if batch.items() > 0 {
             output.signal = batch.signal();
         }
         let consumer = CommitEffectsConsumer {
-            consumer: SharedConsumer(self.consumer.clone()),
+            consumer: PartConsumers { first, others },
             appends: checkpoint.appends,
             effects: checkpoint.effects,
         };
@@ -230,11 +278,27 @@ impl OutputPath {
     }
 }
 
-struct SharedConsumer(Arc<dyn Consumer>);
+/// Stages the batch of a commit, and the further parts that share it.
+struct PartConsumers {
+    first: Arc<dyn Consumer>,
+    others: Vec<(Arc<dyn Consumer>, Payload)>,
+}
 
-impl Consumer for SharedConsumer {
+impl Consumer for PartConsumers {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        self.0.consume(batch)
+        if self.others.is_empty() {
+            return self.first.consume(batch);
+        }
+        Box::pin(async move {
+            let context = batch.context.clone();
+            let mut staged = StagedWrites::nothing();
+            staged.add_part(self.first.consume(batch).await?);
+            for (consumer, payload) in &self.others {
+                let (context, payload) = (context.clone(), payload.clone());
+                staged.add_part(consumer.consume(Batch { context, payload }).await?);
+            }
+            Ok(staged)
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, future::ready, sync::Arc};
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{InputBacklog, Outbox, Output, OutputPath, output::retry_delay};
@@ -148,6 +148,8 @@ pub struct Step {
     /// The number of records that are read and not acknowledged.
     pub(super) unacked: u64,
     pub(super) last_read: wal::Position,
+    pub(super) next_position: wal::Position,
+    waker: Arc<Notify>,
     pub(super) is_stopping: bool,
     /// Between steps, the worker has it and waits for its calls.
     pub(super) outbox: Option<Box<Outbox>>,
@@ -166,6 +168,8 @@ impl Step {
             refused: Vec::new(),
             unacked: 0,
             last_read: wal::Position::default(),
+            next_position: wal::Position::default(),
+            waker: Arc::default(),
             is_stopping: false,
             outbox: None,
             lease: None,
@@ -206,6 +210,16 @@ impl Step {
     /// Whether all records of the queue have been read.
     pub fn is_caught_up(&self) -> bool {
         self.queue.pending_records() <= self.unacked
+    }
+
+    /// In [`StatefulProcessor::accepts_input`], the position of the record that is offered.
+    pub fn next_position(&self) -> wal::Position {
+        self.next_position
+    }
+
+    /// Lets another task start a step, with [`Notify::notify_one`].
+    pub fn waker(&self) -> Arc<Notify> {
+        self.waker.clone()
     }
 
     /// Queues an output.

@@ -106,17 +106,27 @@ impl<P: StatefulProcessor> StatefulRuntime<P> {
     /// # Errors
     /// If a worker fails. The runtime can then be run again.
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let work = |key: QueueKey, queue, idle| {
-            let (runtime, stop) = (self.clone(), stop.clone());
-            async move {
-                // The previous worker may have been aborted.
-                runtime.discard_unless_kept(&key);
-                let result = run_worker(&runtime, &key, queue, &stop, &idle).await;
-                runtime.discard_unless_kept(&key);
-                result
-            }
-        };
+        let work = |key, queue, idle| self.clone().run_queue(key, queue, stop.clone(), idle);
         self.backlog.run(stop.clone(), work).await
+    }
+
+    /// Runs the worker of one queue, for a component that calls [`InputBacklog::run`] itself because
+    /// another signal has its own loop. `idle` is the token of that worker.
+    ///
+    /// # Errors
+    /// If the worker fails.
+    pub async fn run_queue(
+        self: Arc<Self>,
+        key: QueueKey,
+        queue: wal::Queue,
+        stop: CancellationToken,
+        idle: CancellationToken,
+    ) -> Result<(), ComponentError> {
+        // The previous worker may have been aborted.
+        self.discard_unless_kept(&key);
+        let result = run_worker(&self, &key, queue, &stop, &idle).await;
+        self.discard_unless_kept(&key);
+        result
     }
 
     fn discard_unless_kept(&self, key: &QueueKey) {
@@ -166,10 +176,11 @@ impl<P: StatefulProcessor> StatefulRuntime<P> {
             };
             // Boxed, because this rare wait would enlarge the future of every step.
             let state = Box::pin(self.processor.restore(key, queue)).await?;
+            let step = Step::new(&self.ctx, key, queue);
             *slot = Some(TenantState {
                 state,
-                step: Step::new(&self.ctx, key, queue),
-                changed: Arc::default(),
+                changed: step.waker(),
+                step,
             });
         }
     }
@@ -185,6 +196,11 @@ impl<P: StatefulProcessor> LockedTenant<P> {
     pub(super) fn call<R>(&mut self, work: impl FnOnce(&P, &mut P::State, &mut Step) -> R) -> R {
         let TenantState { state, step, .. } = &mut *self.guard;
         work(&self.runtime.processor, state, step)
+    }
+
+    pub(super) fn accepts(&mut self, entry: &wal::Entry) -> bool {
+        self.guard.step.next_position = entry.position;
+        self.call(P::accepts_input)
     }
 
     /// Like [`LockedTenant::call`], on a blocking thread if the processor and `bytes` warrant it.

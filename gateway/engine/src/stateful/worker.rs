@@ -126,7 +126,7 @@ impl<P: StatefulProcessor> Worker<'_, P> {
             }
         }
 
-        let has_input = is_active && self.next.is_some() && tenant.call(P::accepts_input);
+        let has_input = is_active && self.next.as_ref().is_some_and(|it| tenant.accepts(it));
         self.outbox = tenant.guard.step.outbox.take();
         tenant.guard.step.lease = None;
 
@@ -188,7 +188,7 @@ impl<P: StatefulProcessor> Worker<'_, P> {
         let mut deferred = Vec::new();
         let mut bytes = 0;
         while bytes < STEP_BYTES
-            && let Some(entry) = self.next.take_if(|_| tenant.call(P::accepts_input))
+            && let Some(entry) = self.next.take_if(|entry| tenant.accepts(entry))
         {
             let revision = match find_revision(&self.revisions, &entry, self.stop).await {
                 Ok(revision) => Ok(revision),

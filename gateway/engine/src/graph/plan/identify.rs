@@ -127,6 +127,18 @@ pub(super) fn block_kind(
         return Err(note.into_iter().fold(error, Diagnostic::with_note));
     };
     check_stability("component", &name, definition.stability, located, settings)?;
+    for attribute in block.body.attributes() {
+        let name = attribute.name.text.as_str();
+        if definition.preview_arguments.contains(&name) {
+            check_stability(
+                "argument",
+                name,
+                Stability::PublicPreview,
+                located,
+                settings,
+            )?;
+        }
+    }
     for nested in block.body.blocks() {
         let name = nested.name.dotted();
         if definition.preview_blocks.contains(&name.as_str()) {

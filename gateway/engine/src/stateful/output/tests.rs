@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    batch::{MemoryBudget, StagedWrites},
+    batch::MemoryBudget,
     delivery::record_of,
     graph::Fanout,
     services::Services,
@@ -90,6 +90,30 @@ async fn checkpoint_is_committed_although_its_part_is_dropped() {
     fixture.try_send(&mut output).await.unwrap();
     assert_eq!(output.refused(), [("odd", 3)]);
     assert_eq!(fixture.records(), [1, 1, 1]);
+}
+
+#[tokio::test]
+async fn routed_parts_share_a_commit_unless_one_is_refused_permanently() {
+    let fixture = Fixture::new().await;
+    let routed = |items: [u64; 2]| {
+        let parts = fixture.queues.iter().zip(items).map(|(queue, items)| {
+            let consumer: Arc<dyn Consumer> = Arc::new(Destinations(vec![queue.clone()]));
+            let part = OtlpPayload::plain(protos::Signal::Logs, items, Bytes::new());
+            (consumer, Payload::Otlp(part))
+        });
+        let output = Output::routed(BatchContext::default(), parts);
+        output.with_checkpoint(fixture.output(&[]).checkpoint)
+    };
+
+    fixture.try_send(&mut routed([1, 1])).await.unwrap();
+    assert_eq!(fixture.records(), [1, 1, 1]);
+    fixture.try_send(&mut routed([1, 1])).await.unwrap_err();
+    assert_eq!(fixture.records(), [1, 1, 1]);
+
+    let mut output = routed([1, 3]);
+    fixture.try_send(&mut output).await.unwrap();
+    assert_eq!(output.refused(), [("odd", 3)]);
+    assert_eq!(fixture.records(), [2, 1, 2]);
 }
 
 #[tokio::test]
