@@ -44,6 +44,7 @@ mod supply;
 mod temporality_order;
 mod tenant_flow;
 mod test_mode;
+mod trace_logs;
 mod trace_routing;
 mod update;
 mod upstream;

@@ -39,8 +39,18 @@ pub type TraceId = [u8; 16];
 
 /// The trace ID of a span.
 pub fn trace_id(span: protos::Span<'_>) -> TraceId {
+    pad_id(span.trace_id())
+}
+
+/// The trace ID of a log record, unless it is missing or consists of zeros.
+pub fn log_trace_id(record: protos::LogRecord<'_>) -> Option<TraceId> {
+    let found = record.trace_id();
+    let id = TraceId::try_from(found).unwrap_or_else(|_| pad_id(found));
+    (id != TraceId::default()).then_some(id)
+}
+
+fn pad_id(found: &[u8]) -> TraceId {
     let mut id = TraceId::default();
-    let found = span.trace_id();
     let length = found.len().min(id.len());
     id[..length].copy_from_slice(&found[..length]);
     id
@@ -122,6 +132,13 @@ pub enum SamplingDecision {
     Kept(String),
     /// The trace was dropped.
     Dropped(String),
+    /// Logs of the trace have left this node, which need not know the decision.
+    Logs {
+        /// Where they went.
+        text: String,
+        /// Whether all went to the output for sampled traces.
+        are_kept: bool,
+    },
 }
 
 /// A query to a sampler, which responds with `None` if it does not know the trace.

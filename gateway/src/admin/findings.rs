@@ -108,7 +108,11 @@ fn describe_trace(
         ));
     }
 
-    let decides = |id: &str| trace.decisions.iter().any(|(known, _)| **known == *id);
+    let decides = |id: &str| {
+        trace.decisions.iter().any(|(known, decision)| {
+            **known == *id && !matches!(decision, Some(SamplingDecision::Logs { .. }))
+        })
+    };
     let is_in_wal = |id: &str| {
         let is_same = |component: &str| component.split('#').next() == Some(id);
         let is_queued = queued
@@ -140,6 +144,7 @@ fn describe_trace(
         }
     }
 
+    findings.extend(queued.waiting_logs.into_iter().map(waiting_logs_finding));
     findings.extend(trace.decisions.iter().map(decision_finding));
     let pending = queued.pending.into_iter();
     let pending = pending.filter(|pending| !decides(&pending.component));
@@ -258,6 +263,11 @@ fn decision_finding(
         Some(SamplingDecision::Waits(text)) => (FindingKind::Waits, text.clone()),
         Some(SamplingDecision::Kept(text)) => (FindingKind::Passed, text.clone()),
         Some(SamplingDecision::Dropped(text)) => (FindingKind::Lost, text.clone()),
+        Some(SamplingDecision::Logs { text, are_kept }) if *are_kept => {
+            (FindingKind::Passed, text.clone())
+        }
+        // The owner's reason for dropping the trace remains the headline.
+        Some(SamplingDecision::Logs { text, .. }) => (FindingKind::Remark, text.clone()),
         None => (
             FindingKind::Remark,
             "did not report its decision: it is blocked by its outputs".to_owned(),
@@ -287,6 +297,19 @@ fn queued_finding(pending: PendingSpans, failures: &[(String, String)]) -> Trace
         what: FindingKind::Waits,
         text,
         at: unix_seconds(pending.since),
+    }
+}
+
+fn waiting_logs_finding(waiting: PendingSpans) -> TraceFinding {
+    let records = match waiting.spans {
+        1 => "1 log record".to_owned(),
+        many => format!("{many} log records"),
+    };
+    TraceFinding {
+        component: waiting.component,
+        what: FindingKind::Waits,
+        text: format!("has {records} waiting for the trace's decision"),
+        at: unix_seconds(waiting.since),
     }
 }
 
@@ -424,6 +447,7 @@ mod tests {
         };
         let queued = QueueSearchResult {
             pending: vec![pending("b#x"), pending("s")],
+            waiting_logs: vec![pending("s")],
             is_whole: true,
         };
         let dead_lettered = DeadLettered {
@@ -451,6 +475,10 @@ mod tests {
                 "2 batches arrived too fast to be tracked.",
             ),
             (FindingKind::Passed, "received 3 spans"),
+            (
+                FindingKind::Waits,
+                "has 3 log records waiting for the trace's decision",
+            ),
             (FindingKind::Waits, "waits"),
             (FindingKind::Waits, "has 3 spans queued: 503"),
             (

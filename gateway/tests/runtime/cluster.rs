@@ -22,4 +22,5 @@ mod state;
 mod status_pages;
 mod targets;
 mod tenants;
+mod trace_logs;
 mod traces;

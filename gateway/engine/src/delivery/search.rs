@@ -1,11 +1,12 @@
-//! Searches the queues and dead letters for the spans of a trace.
+//! Searches the queues and dead letters for the spans of a trace, and for its logs that wait in a
+//! tail sampler.
 
 use std::time::SystemTime;
 
 use super::{DeadLetterSelection, DeadLetters, batch_of, record::StoredRecord};
 use crate::{
     batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, Signal},
-    trace_tracker::{TraceId, trace_id},
+    trace_tracker::{TraceId, log_trace_id, trace_id},
 };
 
 /// The most stored bytes that one search reads, which takes about a second.
@@ -19,7 +20,7 @@ const STEP_BYTES: usize = 4 << 20;
 pub struct PendingSpans {
     /// The component ID, followed by `#NAME` if it has several endpoints.
     pub component: String,
-    /// The number of spans.
+    /// The number of spans, or of log records.
     pub spans: usize,
     /// When the first of them was accepted.
     pub since: SystemTime,
@@ -30,6 +31,8 @@ pub struct PendingSpans {
 pub struct QueueSearchResult {
     /// The destinations that have matching spans queued.
     pub pending: Vec<PendingSpans>,
+    /// The tail samplers in which logs of the trace wait.
+    pub waiting_logs: Vec<PendingSpans>,
     /// Whether the search covered all queued data.
     pub is_whole: bool,
 }
@@ -65,11 +68,15 @@ pub enum SearchError {
 pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResult, SearchError> {
     let mut remaining_bytes = BYTES_MAX;
     let mut result = QueueSearchResult::default();
-    for stats in wal.queues() {
+    let mut queues = wal.queues();
+    // Logs must not use up the bytes for the search of spans.
+    queues.sort_by_cached_key(|stats| is_sampler_logs(&stats.name));
+    for stats in queues {
+        let has_logs = is_sampler_logs(&stats.name);
         let Some((component, key)) = QueueKey::parse(&stats.name) else {
             continue;
         };
-        if key.signal != Signal::Traces || stats.items == 0 {
+        if (key.signal != Signal::Traces && !has_logs) || stats.items == 0 {
             continue;
         }
         let Some(queue) = wal.find_queue(&stats.name) else {
@@ -87,9 +94,14 @@ pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
                 remaining_bytes = remaining_bytes.saturating_sub(record.payload.len());
                 let batch = batch_of(&key, &record)?;
                 let body = batch.payload.otlp().ok().and_then(|otlp| otlp.bytes().ok());
-                let spans = body.map_or(0, |body| count_spans(&body, trace));
-                if spans > 0 {
-                    add_pending_spans(&mut result.pending, component, spans, record.accepted_at);
+                let body = body.unwrap_or_default();
+                let (found, items) = if has_logs {
+                    (&mut result.waiting_logs, count_logs(&body, trace))
+                } else {
+                    (&mut result.pending, count_spans(&body, trace))
+                };
+                if items > 0 {
+                    add_pending_spans(found, component, items, record.accepted_at);
                 }
             }
         }
@@ -97,6 +109,13 @@ pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
 
     result.is_whole = true;
     Ok(result)
+}
+
+fn is_sampler_logs(queue: &str) -> bool {
+    QueueKey::parse(queue).is_some_and(|(component, key)| {
+        let name = component.rsplit('/').next().unwrap_or_default();
+        key.signal == Signal::Logs && name.starts_with("otelcol.processor.tail_sampling.")
+    })
 }
 
 fn add_pending_spans(
@@ -171,4 +190,11 @@ fn count_spans(body: &[u8], trace: &TraceId) -> usize {
         .flat_map(|scope| scope.entries())
         .map(protos::Span::new);
     spans.filter(|span| trace_id(*span) == *trace).count()
+}
+
+fn count_logs(body: &[u8], trace: &TraceId) -> usize {
+    let scopes = protos::resources(body).flat_map(|resource| resource.scopes());
+    let records = scopes.flat_map(|scope| scope.entries());
+    let ids = records.filter_map(|record| log_trace_id(protos::LogRecord::new(record)));
+    ids.filter(|id| id == trace).count()
 }

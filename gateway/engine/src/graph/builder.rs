@@ -42,6 +42,7 @@ use super::{
     temporality_order::misplaced_temporality_processors,
     tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
     test_mode::TestMode,
+    trace_logs::unsupported_trace_logs,
     trace_routing::needless_trace_routing,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
@@ -223,6 +224,11 @@ impl<'a> GraphBuilder<'a> {
             ));
             self.diagnostics
                 .extend(unprotected_overflows(&nodes, &connections));
+            let has_log =
+                |live: RuntimeEnvironment<'_>| live.services.shared_log().reads_outboxes();
+            let inherits_log = !prefix.is_empty() && self.live.is_some_and(has_log);
+            self.diagnostics
+                .extend(unsupported_trace_logs(&nodes, &connections, inherits_log));
             // Such a configuration is correct, so a running process does not log the hint.
             if self.validation.is_some() {
                 self.diagnostics.extend(needless_trace_routing(&nodes));

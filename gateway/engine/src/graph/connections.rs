@@ -130,7 +130,7 @@ impl<'a> Connections<'a> {
     ) -> Vec<OutputArgument<'a>> {
         let as_output = |attribute: &'a Attribute| {
             let signal = match attribute.name.text.as_str() {
-                "logs" | "overflow_to" => Some(Signal::Logs),
+                "logs" | "other_logs_to" | "overflow_to" => Some(Signal::Logs),
                 "metrics" => Some(Signal::Metrics),
                 // Of the blocks with a `write_to`, only `tracing` sends OTLP.
                 "traces" | "write_to" => Some(Signal::Traces),

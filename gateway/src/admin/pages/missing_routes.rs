@@ -157,7 +157,7 @@ fn collect_outputs(body: &[EvaluatedStatement], outputs: &mut Vec<(Option<Signal
             EvaluatedStatement::Block { body, .. } => collect_outputs(body, outputs),
             EvaluatedStatement::Attribute(name, Value::Array(values)) => {
                 let signal = match name.as_str() {
-                    "overflow_to" => Some(Signal::Logs),
+                    "other_logs_to" | "overflow_to" => Some(Signal::Logs),
                     name => name.parse().ok(),
                 };
                 outputs.extend(values.iter().map_while(input_id).map(|id| (signal, id)));

@@ -3,6 +3,7 @@
 use super::LISTED_MAX;
 use crate::{
     app::App,
+    batch::Signal,
     graph::{HealthState, NodeKind, NodeView, StateKind, TargetState, TotalFailure},
     ledger::{Incident, LedgerAccount},
     services::{NodeProblem, ProblemKind, ProblemSeverity, Services},
@@ -129,7 +130,7 @@ fn dead_end(
 fn samples_nothing(view: &NodeView, accounts: &[LedgerAccount]) -> bool {
     let own = accounts
         .iter()
-        .filter(|account| *account.component == *view.id);
+        .filter(|account| *account.component == *view.id && account.signal == Signal::Traces);
     view.name == "otelcol.processor.tail_sampling"
         && own.clone().all(|account| account.delivered == 0)
         && own.map(LedgerAccount::lost).sum::<u64>()

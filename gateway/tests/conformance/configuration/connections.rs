@@ -207,6 +207,40 @@ fn connections_are_followed_through_modules_and_unknown_arguments() {
 }
 
 #[test]
+fn sampler_accepts_logs_with_a_preview_argument_and_without_kafka_log() {
+    const OTHER_LOGS: &str = "other_logs_to = [otelcol.exporter.debug.out.input]";
+    let pipeline = |output: &str| {
+        receiver(&["logs"], "[otelcol.processor.tail_sampling.x.input]")
+            + &sampler(&format!("{OTHER_LOGS}\n{output}"))
+            + DEBUG
+    };
+    assert_eq!(warnings_with(" sends ", &pipeline(OUTPUT)), [""; 0]);
+
+    let with_kafka = pipeline(OUTPUT) + "kafka_log { brokers = [\"kafka:9092\"] }";
+    for (stability, text, error) in [
+        (
+            Stability::GenerallyAvailable,
+            pipeline(OUTPUT),
+            "argument \"other_logs_to\" is at stability level \"public-preview\"",
+        ),
+        (
+            Stability::Experimental,
+            pipeline("output { }"),
+            "other_logs_to needs output.logs",
+        ),
+        (
+            Stability::Experimental,
+            with_kafka,
+            "cannot be used with kafka_log",
+        ),
+    ] {
+        let found = app::check(stability, &[SourceFile::new("t.alloy", &text)]);
+        let mut errors = found.iter().filter(|it| it.severity == Severity::Error);
+        assert!(errors.any(|it| it.message.contains(error)), "{found:?}");
+    }
+}
+
+#[test]
 fn template_is_reported_once() {
     let text = format!(
         "foreach \"each\" {{

@@ -51,7 +51,7 @@ fn log_budget_example_passes() {
     let directory = Path::new(ROOT).join("examples/log-budget");
     let (code, output) = run_tests(&directory, &["--stability.level=public-preview"]);
     assert_eq!(code, Some(0), "{output}");
-    assert!(output.contains("2 passed"), "{output}");
+    assert!(output.contains("3 passed"), "{output}");
 }
 
 #[test]

@@ -117,6 +117,7 @@ pub static TABLE: &[Definition] = &[
     component::<processor::span::Component>("otelcol.processor.span").runs_in_tests(),
     component::<processor::tail_sampling::Component>("otelcol.processor.tail_sampling")
         .with_queue()
+        .with_preview_arguments(&["other_logs_to"])
         .with_progress(processor::tail_sampling::read_progress)
         .finishing_after_removal()
         .with_orphan(&OTLP_ORPHAN)

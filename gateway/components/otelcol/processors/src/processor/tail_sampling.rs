@@ -36,6 +36,8 @@ mod conditions;
 mod decision;
 mod journal;
 mod lead_span;
+mod logs;
+mod lookup;
 mod metrics;
 mod moved_decisions;
 mod open_trace;
@@ -44,6 +46,7 @@ mod policies;
 mod probability;
 mod recent;
 mod routing;
+mod sampled_ids;
 mod span_fields;
 mod traces;
 mod worker;
@@ -59,8 +62,8 @@ use std::{
 };
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
-    graph::{self, ComponentContext, ComponentError, InputSignals},
+    batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, Signal, StagedWrites},
+    graph::{self, ComponentContext, ComponentError, Fanout, InputSignals},
     ingest::Intake,
     stateful::{InputBacklog, OutputPath, SpanTransfer},
 };
@@ -76,7 +79,9 @@ pub(crate) use self::adoption::read_progress;
 use self::{
     arrival::HandoffInput,
     conditions::PolicyConditions,
-    metrics::SamplingMetrics,
+    logs::{EXTRA_WAIT, LogOutputs, TraceLogs},
+    lookup::DecisionLookup,
+    metrics::{LogMetrics, SamplingMetrics},
     policies::SamplingPolicies,
     routing::SpanRouting,
     traces::DecisionSettings,
@@ -132,6 +137,11 @@ pub struct Arguments {
     /// and move to a trace's new owner in a cluster.
     #[attr(default)]
     decision_cache: BTreeMap<String, u64>,
+    /// Makes the component accept logs. Those of sampled traces go to `output.logs`, and all others
+    /// to these consumers, such as a log budget. `[]` drops the others. This argument is a public
+    /// preview, and specific to Corten.
+    #[attr]
+    other_logs_to: Option<Vec<ConsumerHandle>>,
     /// A sampling policy.
     #[block(name = "policy", min = 1)]
     policies: Vec<arguments::PolicyBlock>,
@@ -139,7 +149,7 @@ pub struct Arguments {
     /// In a cluster, an omitted block means enabled where the later components need it and allow it.
     #[block]
     clustering: Option<ClusteringBlock>,
-    /// Where to send the spans of sampled traces.
+    /// Where to send the spans of sampled traces, and with `other_logs_to` their logs.
     #[block]
     output: OutputBlock,
     /// Configures the component's own metrics.
@@ -175,6 +185,26 @@ impl Arguments {
             return Err(ArgumentError::new("decision_cache", why));
         }
         Ok(())
+    }
+
+    fn check_logs(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
+        if self.other_logs_to.is_none() {
+            return Ok(());
+        }
+        if self.output.logs.is_empty() {
+            let message = "other_logs_to needs output.logs, for the logs of sampled traces";
+            return Err(message.into());
+        }
+        if !self.has_clustering() && ctx.services().cluster().is_clustered() {
+            let message = "in a cluster, other_logs_to needs clustering, because logs request the \
+                           decision from their trace's owner; set enabled = true";
+            return Err(message.into());
+        }
+        Ok(())
+    }
+
+    fn has_clustering(&self) -> bool {
+        self.clustering.as_ref().is_none_or(|block| block.enabled)
     }
 
     /// Returns the size of a decision cache.
@@ -235,16 +265,17 @@ impl Arguments {
 /// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Accepts traces.
+    /// Accepts traces, and with `other_logs_to` also logs.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// The `otelcol.processor.tail_sampling` component. It queues spans in the WAL and runs one worker
-/// per tenant.
+/// The `otelcol.processor.tail_sampling` component. It queues its input in the WAL and runs one
+/// worker per tenant and signal.
 pub struct Component {
     ctx: ComponentContext,
     common: Arc<SharedState>,
+    logs: Arc<TraceLogs>,
 }
 
 impl fmt::Debug for Component {
@@ -257,11 +288,21 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    const INPUT_SIGNALS: InputSignals = InputSignals::TRACES;
+    const INPUT_SIGNALS: InputSignals =
+        InputSignals::only(&[protos::Signal::Logs, protos::Signal::Traces]);
+
+    fn input_signals(arguments: &Arguments) -> InputSignals {
+        match arguments.other_logs_to {
+            Some(_) => Self::INPUT_SIGNALS,
+            None => InputSignals::TRACES,
+        }
+    }
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        arguments.check_logs(&ctx)?;
         let outputs = arguments.output.outputs(&ctx);
-        Self::new(&arguments, ctx, Arc::new(outputs))
+        let sampled_logs = outputs.for_signal(Signal::Logs).clone();
+        Self::new(&arguments, ctx, Arc::new(outputs), sampled_logs)
     }
 
     fn exports(&self) -> Exports {
@@ -286,40 +327,59 @@ impl graph::Component for Component {
         let cluster = self.ctx.services().cluster();
         let _registration =
             peer_handler.map(|peer_handler| cluster.register_handler(self.ctx.id(), peer_handler));
-        let work = |key, queue, stop| {
-            let common = self.common.clone();
+        let _lookups = cluster
+            .is_clustered()
+            .then(|| cluster.serve(self.ctx.id(), self.common.lookup.clone()));
+        let work = |key: QueueKey, queue, idle| {
+            let (common, logs, stop) = (self.common.clone(), self.logs.clone(), stop.clone());
             async move {
-                SamplingWorker::new(common, key, queue, stop)
+                if key.signal == Signal::Logs {
+                    return logs.run_queue(key, queue, stop, idle).await;
+                }
+                SamplingWorker::new(common, key, queue, idle)
                     .await?
                     .run()
                     .await
             }
         };
-        let workers = self.common.backlog.run(stop, work);
-        SpanTransfer::run_alongside(self.common.transfer.as_ref(), workers).await
+        let workers = self.common.backlog.run(stop.clone(), work);
+        tokio::select! {
+            result = SpanTransfer::run_alongside(self.common.transfer.as_ref(), workers) => result,
+            never = self.logs.respond_to_queries() => match never {},
+        }
     }
 }
 
 impl Component {
-    /// Creates a component that forwards sampled traces to `output`.
+    /// Creates a component that forwards sampled traces to `output`, and their logs to `sampled_logs`.
     fn new(
         arguments: &Arguments,
         ctx: ComponentContext,
         output: Arc<dyn Consumer>,
+        sampled_logs: Fanout,
     ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
         let backlog = Arc::new(InputBacklog::new(ctx.clone()).with_clock(support::clock::now));
-        let clustering = arguments.clustering.as_ref();
-        let is_clustered = clustering.is_none_or(|clustering| clustering.enabled)
-            && ctx.services().cluster().is_clustered();
+        let is_clustered = arguments.has_clustering() && ctx.services().cluster().is_clustered();
         let routing = is_clustered.then(|| {
             Arc::new(SpanRouting::new(
                 &ctx,
                 backlog.clone(),
                 arguments.decision_wait,
-                clustering.is_none(),
+                arguments.clustering.is_none(),
             ))
         });
+        let transfer = routing
+            .as_ref()
+            .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone()))));
+        let accepts_logs = arguments.other_logs_to.is_some();
+        let log_metrics = if accepts_logs {
+            LogMetrics::new(&ctx)
+        } else {
+            LogMetrics::default()
+        };
+        let failures = log_metrics.failed_lookups.clone();
+        let lookup = DecisionLookup::new(&ctx, routing.clone(), transfer.clone(), failures);
         let drop_reason = |name: &str| format!("drop_policy: {name}");
         let common = SharedState {
             output: OutputPath::new(&ctx, output),
@@ -343,14 +403,24 @@ impl Component {
                 std::thread::available_parallelism().map_or(1, Into::into),
             ),
             ctx: ctx.clone(),
-            transfer: routing
-                .as_ref()
-                .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone())))),
+            transfer,
             backlog,
             routing,
+            accepts_logs,
+            log_wait: arguments.decision_wait + EXTRA_WAIT,
+            log_metrics: Arc::new(log_metrics),
+            lookup: Arc::new(lookup),
+        };
+
+        let other_logs = arguments.other_logs_to.iter().flatten();
+        let other_logs = Fanout::new(other_logs.map(|handle| handle.0.clone()));
+        let log_outputs = LogOutputs {
+            sampled: sampled_logs,
+            other: other_logs.for_output_of(&ctx, "other_logs_to", Signal::Logs),
         };
         Ok(Self {
             ctx,
+            logs: Arc::new(TraceLogs::new(&common, log_outputs)),
             common: Arc::new(common),
         })
     }
@@ -358,6 +428,9 @@ impl Component {
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), &batch.context)?;
+        if batch.signal() == Signal::Logs {
+            return Box::pin(self.logs.accept(batch)).await;
+        }
         match &self.common.routing {
             Some(routing) => routing.stage(batch).await,
             None => self.common.backlog.consume(batch).await,

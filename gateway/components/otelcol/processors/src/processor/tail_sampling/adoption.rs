@@ -6,6 +6,7 @@ use engine::{
     batch::QueueKey,
     delivery::{body_of, remainder_of},
     graph::StoredQueue,
+    stateful::read_progress_counter,
     trace_tracker::{TraceId, trace_id},
 };
 use protos::{Signal, Span, SplitGranularity};
@@ -24,8 +25,11 @@ struct FinishedSpans {
     sampled: HashSet<TraceId>,
 }
 
-/// Reads the journal that belongs to a sampler's queue.
+/// Reads the journal that belongs to a sampler's spans, or the progress of its logs.
 pub(crate) fn read_progress(stored: &StoredQueue<'_>) -> Result<FindRemainder, wal::Error> {
+    if stored.key.signal.otlp() == Some(Signal::Logs) {
+        return read_progress_counter(stored);
+    }
     let mut recovered = peek_journal(stored.wal, &stored.key.journal_name(stored.component))?;
     let mut sampled = HashSet::new();
     for (id, decision) in std::mem::take(&mut recovered.decisions) {

@@ -7,12 +7,13 @@
 //! replaces. A run may end in the middle of its last page, so the next run starts with an empty page
 //! that covers only the records that are certain.
 //!
-//! The queue holds three other kinds of records. Their payload is empty, so versions that do not know
+//! The queue holds four other kinds of records. Their payload is empty, so versions that do not know
 //! them read each as an adopted page with no decisions:
 //!
 //! - The rates of adaptive policies.
 //! - Spans that have left this node although no page implies that, as after a handoff.
 //! - The [progress](super::outgoing_progress) of outgoing records.
+//! - The [IDs of sampled traces](super::sampled_ids), if logs follow them.
 
 use std::{
     collections::VecDeque,
@@ -32,6 +33,7 @@ use super::{
     arrival::unix_second,
     outgoing_progress::{OutgoingProgress, StoredProgress},
     probability::ThresholdUpdate,
+    sampled_ids::{SampledId, decode_ids, encode_ids},
     traces::{DecisionReason, Decisions, RecoveredDecisions, TraceDecision},
 };
 
@@ -56,6 +58,9 @@ struct JournalAttributes {
     thresholds: Vec<u64>,
     #[prost(message, optional, tag = "101")]
     rates: Option<RatesSnapshot>,
+    /// They refer to no position, so they also apply in another WAL.
+    #[prost(bytes = "bytes", tag = "103")]
+    sampled_ids: Bytes,
     /// The journal's mark, in the records with one of the following fields.
     #[prost(fixed64, optional, tag = "110")]
     mark: Option<u64>,
@@ -107,6 +112,8 @@ pub(super) struct DecisionJournal {
     outgoing_records: Vec<wal::Position>,
     /// The records of sent spans, each with the last span record that it refers to.
     sent_records: Vec<(wal::Position, wal::Position)>,
+    /// The records with sampled IDs.
+    id_records: Vec<wal::Position>,
     /// The number of decisions in all pages.
     decisions: usize,
     /// The number of decisions to retain for late spans.
@@ -147,6 +154,7 @@ impl DecisionJournal {
             rate_records: Vec::new(),
             outgoing_records: Vec::new(),
             sent_records: Vec::new(),
+            id_records: Vec::new(),
             decisions: 0,
             keep,
         };
@@ -163,6 +171,12 @@ impl DecisionJournal {
             if let Some(rates) = attributes.rates {
                 recovered.rates = rates;
                 self.rate_records.push(entry.position);
+                continue;
+            }
+            if !attributes.sampled_ids.is_empty() {
+                let ids = decode_ids(attributes.sampled_ids);
+                recovered.sampled_ids.extend(ids);
+                self.id_records.push(entry.position);
                 continue;
             }
             if attributes.mark.is_some() {
@@ -236,6 +250,19 @@ impl DecisionJournal {
         read: wal::Position,
         decisions: &[(TraceId, TraceDecision)],
     ) -> Result<(), JournalError> {
+        self.record_with_ids(read, decisions, &[]).await
+    }
+
+    /// Like [`Self::record`], with sampled IDs in the same commit.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn record_with_ids(
+        &mut self,
+        read: wal::Position,
+        decisions: &[(TraceId, TraceDecision)],
+        sampled_ids: &[SampledId],
+    ) -> Result<(), JournalError> {
         let empty = self.resumed.map(|read| (read, &decisions[..0]));
         let pages = empty.into_iter().chain([(read, decisions)]);
         let record = |(read, decisions): (_, &[_])| wal::Record {
@@ -244,8 +271,12 @@ impl DecisionJournal {
             items: decisions.len() as u64,
             accepted_at: SystemTime::now(),
         };
-        let records = pages.clone().map(record).collect();
-        let positions = self.append(records).await?;
+        let mut records: Vec<_> = pages.clone().map(record).collect();
+        records.extend(id_record(sampled_ids));
+        let mut positions = self.append(records).await?;
+        if !sampled_ids.is_empty() {
+            self.id_records.extend(positions.pop());
+        }
         self.resumed = None;
         if std::mem::take(&mut self.ends_with_completion)
             && let Some(completion) = self.pages.pop_back()
@@ -310,6 +341,23 @@ impl DecisionJournal {
 
     pub(super) fn delete_rates(&mut self) {
         for position in self.rate_records.drain(..) {
+            self.reader.remove(position);
+        }
+    }
+
+    /// Adds sampled IDs.
+    ///
+    /// # Errors
+    /// Fails if the WAL is full.
+    pub(super) async fn store_ids(&mut self, ids: &[SampledId]) -> Result<(), JournalError> {
+        let positions = self.append(Vec::from_iter(id_record(ids))).await?;
+        self.id_records.extend(positions);
+        Ok(())
+    }
+
+    /// Deletes the sampled IDs that were stored before the position `end`.
+    pub(super) fn delete_ids(&mut self, end: wal::Position) {
+        for position in self.id_records.extract_if(.., |position| *position < end) {
             self.reader.remove(position);
         }
     }
@@ -415,6 +463,14 @@ pub(super) fn peek_journal(wal: &wal::Wal, name: &str) -> Result<RecoveredDecisi
         }
     }
     Ok(recovered)
+}
+
+fn id_record(ids: &[SampledId]) -> Option<wal::Record> {
+    let attributes = JournalAttributes {
+        sampled_ids: encode_ids(ids),
+        ..JournalAttributes::default()
+    };
+    (!ids.is_empty()).then(|| attributes.into_record())
 }
 
 fn encode_page(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecision)]) -> Bytes {
@@ -666,6 +722,28 @@ mod tests {
         assert_eq!(Vec::from_iter(recovered.sent), [(at(7), id(3))]);
         assert!(!recovered.outgoing.register(at(7)) && recovered.outgoing.register(at(9)));
         assert_eq!((recovered.done, recovered.undone), (at(0), [id(1)].into()));
+    }
+
+    #[tokio::test]
+    async fn sampled_ids_outlive_their_pages_until_they_are_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let (mut journal, _) = recover(&log).await;
+        let mut end = at(0);
+        for number in 1..=5 {
+            end = journal.journal.queue().end();
+            let (page, ids) = ([decision(number, true)], [(id(number), 100)]);
+            let stored = journal.record_with_ids(at(number.into()), &page, &ids);
+            stored.await.unwrap();
+        }
+        journal.trim(None);
+        journal.store_ids(&[(id(1), 100)]).await.unwrap();
+        journal.delete_ids(end);
+        drop(journal);
+
+        let (_, recovered) = recover(&log).await;
+        assert_eq!(recovered.sampled_ids, [(id(5), 100), (id(1), 100)]);
+        assert_eq!((recovered.decisions.len(), recovered.done), (2, at(4)));
     }
 
     #[tokio::test]

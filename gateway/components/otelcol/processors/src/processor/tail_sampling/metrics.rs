@@ -41,6 +41,49 @@ pub(super) struct SamplingMetrics {
     policy_results: Vec<[Counter; PolicyResult::ALL.len()]>,
 }
 
+/// The metrics of logs. The default ones are not exposed.
+#[derive(Debug, Default)]
+pub(super) struct LogMetrics {
+    pub(super) sampled: Counter,
+    pub(super) not_sampled: Counter,
+    pub(super) undecided: Counter,
+    pub(super) no_trace_id: Counter,
+    pub(super) failed_lookups: Counter,
+    pub(super) evicted_ids: Counter,
+}
+
+impl LogMetrics {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        let records: Family<[(&str, String); 2], Counter> = ctx.services().metrics().family(
+            "corten_tail_sampling_log_records",
+            "Number of log records that have left a tail sampler, by the decision for their trace",
+        );
+        let records_with = |decision: &str| {
+            let labels = [
+                ("component_id", ctx.id().to_string()),
+                ("decision", decision.to_owned()),
+            ];
+            records.get_or_create(&labels).clone()
+        };
+        Self {
+            sampled: records_with("sampled"),
+            not_sampled: records_with("not_sampled"),
+            undecided: records_with("undecided"),
+            no_trace_id: records_with("no_trace_id"),
+            failed_lookups: counter(
+                ctx,
+                "corten_tail_sampling_failed_lookups",
+                "Number of requests for sampling decisions to which a cluster member did not respond",
+            ),
+            evicted_ids: counter(
+                ctx,
+                "corten_tail_sampling_evicted_trace_ids",
+                "Number of sampled trace IDs that were remembered for their logs, and evicted early at the memory limit",
+            ),
+        }
+    }
+}
+
 impl PolicyResult {
     /// The values of the `sampled` and `decision` labels.
     fn label_values(self) -> (&'static str, &'static str) {

@@ -3,6 +3,7 @@
 //! A chunk is a valid trace request without spans. It is therefore queued in order with the spans
 //! that follow it, and a 0.3.0 member acknowledges it without any effect.
 
+use bytes::Bytes;
 use engine::{
     batch::{RequestMetadata, Tenant},
     cluster::StateChunk,
@@ -12,6 +13,7 @@ use prost::Message;
 
 use super::{
     probability::ThresholdUpdate,
+    sampled_ids::{SampledId, decode_ids, encode_ids},
     traces::{CachedDecision, DecisionReason, TraceDecision},
 };
 
@@ -26,6 +28,9 @@ struct DecisionChunk {
     /// The field number is unused in OTLP.
     #[prost(message, repeated, tag = "100")]
     decisions: Vec<MovedDecision>,
+    /// These are only for logs, and do not enter the decision cache.
+    #[prost(bytes = "bytes", tag = "101")]
+    sampled_ids: Bytes,
 }
 
 #[derive(Message)]
@@ -80,23 +85,39 @@ impl MovedDecision {
     }
 }
 
-pub(super) fn encode_decisions(tenant: &Tenant, decisions: &[CachedDecision]) -> StateChunk {
-    let decisions = decisions.iter().map(MovedDecision::encode_cached).collect();
-    let body = DecisionChunk { decisions }.encode_to_vec();
+/// What moves to one node.
+#[derive(Debug, Default)]
+pub(super) struct MovedDecisions {
+    pub(super) cached: Vec<CachedDecision>,
+    pub(super) sampled_ids: Vec<SampledId>,
+}
+
+pub(super) fn encode_decisions(
+    tenant: &Tenant,
+    cached: &[CachedDecision],
+    sampled_ids: &[SampledId],
+) -> StateChunk {
+    let chunk = DecisionChunk {
+        decisions: cached.iter().map(MovedDecision::encode_cached).collect(),
+        sampled_ids: encode_ids(sampled_ids),
+    };
     StateChunk {
         metadata: RequestMetadata::new([(DECISIONS_KEY.to_owned(), "1".to_owned())]),
-        ..StateChunk::new(tenant.clone(), body.into())
+        ..StateChunk::new(tenant.clone(), chunk.encode_to_vec().into())
     }
 }
 
 /// Returns the decisions in a request. There are none unless it is a chunk from another node.
-pub(super) fn decode_decisions(metadata: &RequestMetadata, body: &[u8]) -> Vec<CachedDecision> {
+pub(super) fn decode_decisions(metadata: &RequestMetadata, body: &[u8]) -> MovedDecisions {
     if metadata.values(DECISIONS_KEY).next().is_none() {
-        return Vec::new();
+        return MovedDecisions::default();
     }
-    let decisions = DecisionChunk::decode(body).unwrap_or_default().decisions;
-    let decisions = decisions.into_iter();
-    decisions.filter_map(MovedDecision::into_cached).collect()
+    let chunk = DecisionChunk::decode(body).unwrap_or_default();
+    let decisions = chunk.decisions.into_iter();
+    MovedDecisions {
+        cached: decisions.filter_map(MovedDecision::into_cached).collect(),
+        sampled_ids: decode_ids(chunk.sampled_ids),
+    }
 }
 
 #[cfg(test)]
@@ -118,9 +139,14 @@ mod tests {
             second: 100,
         });
 
-        let StateChunk { metadata, body, .. } = encode_decisions(&Tenant::default(), &decisions);
-        assert_eq!(decode_decisions(&metadata, &body), decisions);
-        assert_eq!(decode_decisions(&RequestMetadata::default(), &body), []);
+        let ids = [([3; 16], 90)];
+        let StateChunk { metadata, body, .. } =
+            encode_decisions(&Tenant::default(), &decisions, &ids);
+        let moved = decode_decisions(&metadata, &body);
+        assert_eq!(moved.cached, decisions);
+        assert_eq!(moved.sampled_ids, ids);
+        let forged = decode_decisions(&RequestMetadata::default(), &body);
+        assert!(forged.cached.is_empty() && forged.sampled_ids.is_empty());
 
         let budget = Budget::for_bodies(body.len() as u64);
         let counts = protos::check(Signal::Traces, &body, &budget).unwrap();

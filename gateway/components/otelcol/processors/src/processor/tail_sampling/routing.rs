@@ -99,7 +99,7 @@ impl SpanRouting {
         self.is_active_in(&owners)
     }
 
-    fn is_active_in(&self, owners: &OwnershipSnapshot) -> bool {
+    pub(super) fn is_active_in(&self, owners: &OwnershipSnapshot) -> bool {
         let cluster = self.ctx.services().cluster();
         !self.is_default
             || matches!(

@@ -40,6 +40,7 @@ use super::{
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
+    sampled_ids::SampledId,
     span_fields::{SpanFields, TraceIdReader},
 };
 
@@ -226,6 +227,7 @@ pub(super) struct RecoveredDecisions {
     pub(super) sent_until: wal::Position,
     pub(super) outgoing: OutgoingProgress,
     pub(super) rates: RatesSnapshot,
+    pub(super) sampled_ids: Vec<SampledId>,
 }
 
 /// The traces of one tenant.

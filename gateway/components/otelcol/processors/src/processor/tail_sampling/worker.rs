@@ -7,6 +7,7 @@
 mod budget;
 mod handoff;
 mod input;
+mod log_support;
 mod outgoing;
 mod sender;
 mod stop;
@@ -42,6 +43,7 @@ pub(super) use self::budget::TenantBudgets;
 use self::{
     budget::TenantBudget,
     input::UnloadableRecords,
+    log_support::{EXPIRY_INTERVAL, LogSupport},
     outgoing::OutgoingSpans,
     sender::{SendFailures, SpanDestination, SpanSelection, SpanSender},
 };
@@ -49,10 +51,12 @@ use super::{
     arrival::unix_second,
     decision::decide_traces,
     journal::{DecisionJournal, JournalError},
-    metrics::SamplingMetrics,
+    lookup::DecisionLookup,
+    metrics::{LogMetrics, SamplingMetrics},
     outgoing_progress::OutgoingProgress,
     policies::SamplingPolicies,
     routing::{ROUTING_DELAY, SpanRouting},
+    sampled_ids::SampledId,
     traces::{
         DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, ROUND_TRACES,
         SpanOutcome, SpanRecord, TraceStatus, TraceTable,
@@ -103,6 +107,12 @@ pub(super) struct SharedState {
     /// Limits the spans that all tenants have reread and not yet forwarded, in bytes.
     pub(super) read_bytes: Semaphore,
     pub(super) rounds: ActiveRounds,
+    /// Whether `other_logs_to` is set.
+    pub(super) accepts_logs: bool,
+    /// The shortest wait of logs, and half of the longest.
+    pub(super) log_wait: Duration,
+    pub(super) log_metrics: Arc<LogMetrics>,
+    pub(super) lookup: Arc<DecisionLookup>,
 }
 
 pub(super) struct SamplingWorker {
@@ -116,6 +126,8 @@ pub(super) struct SamplingWorker {
     budget: Option<TenantBudget>,
     /// `None` unless the component is clustered.
     outgoing: Option<OutgoingSpans>,
+    /// `None` unless logs follow the traces.
+    logs: Option<LogSupport>,
     /// Records that were read while indexing was paused, in WAL order and with their stored sizes.
     skipped: VecDeque<SpanRecord>,
     unloadable: Option<UnloadableRecords>,
@@ -125,7 +137,7 @@ pub(super) struct SamplingWorker {
     /// Stores `progress`. Has at most one task.
     progress_write: JoinSet<()>,
     /// The decisions of previous owners that no journal page has yet, with their records.
-    imports: VecDeque<(wal::Position, Decisions)>,
+    imports: VecDeque<(wal::Position, Decisions, Vec<SampledId>)>,
     /// The ring whose owners have been sent the cached decisions.
     exported_ring: Option<Arc<OwnershipSnapshot>>,
     /// All records up to this one are indexed or in `outgoing`.
@@ -180,6 +192,10 @@ impl SamplingWorker {
         if budget.is_none() {
             journal.delete_rates();
         }
+        let logs = LogSupport::new(&common, &key, &std::mem::take(&mut recovered.sampled_ids));
+        if logs.is_none() {
+            journal.delete_ids(queue.end());
+        }
 
         Ok(Self {
             progress: std::mem::take(&mut recovered.outgoing),
@@ -190,6 +206,7 @@ impl SamplingWorker {
             queue,
             journal: Arc::new(tokio::sync::Mutex::new(journal)),
             budget,
+            logs,
             skipped: VecDeque::new(),
             unloadable: None,
             unacked: 0,
@@ -216,6 +233,7 @@ impl SamplingWorker {
     pub(super) async fn run(mut self) -> Result<(), ComponentError> {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = WorkTicker::new(TICK);
+        let mut expiries = WorkTicker::new(EXPIRY_INTERVAL);
 
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
@@ -223,6 +241,7 @@ impl SamplingWorker {
         let services = ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(self.common.transfer.as_deref());
         let mut overflow = self.common.overflow.subscribe();
+        let mut lookups = self.common.lookup.subscribe(&self.key.tenant);
 
         loop {
             if let Some(outgoing) = &mut self.outgoing {
@@ -241,6 +260,7 @@ impl SamplingWorker {
             let can_drain = is_idle && has_work && !self.is_replicated();
             let has_unloadable = self.unloadable.is_some();
             let is_round_due = self.is_round_due;
+            let has_sampled_ids = self.has_sampled_ids();
             self.ticking_since = has_work.then(|| self.ticking_since.unwrap_or_else(Instant::now));
 
             tokio::select! {
@@ -255,6 +275,8 @@ impl SamplingWorker {
                 }
                 () = ready(()), if is_idle && is_round_due => self.start_due_round().await,
                 Some(query) = queries.recv() => self.respond_to_query(query),
+                Some(request) = lookups.recv() => self.respond_to_lookup(request),
+                () = expiries.tick(has_sampled_ids) => self.expire_sampled_ids(),
                 Ok(()) = overflow.changed(), if can_decide => self.handle_overflow(),
                 result = OutgoingSpans::wait(self.outgoing.as_mut()) => result?,
                 entry = reader.next(), if can_read => {
@@ -328,11 +350,23 @@ impl SamplingWorker {
 
     /// Responds to a query about a trace.
     fn respond_to_query(&self, query: SamplerQuery) {
+        let remembered = self
+            .is_sampled_id(&query.trace)
+            .then_some(TraceStatus::Decided(true, DecisionReason::Unknown));
         let trace_status = self.traces.trace_status(&query.trace, Instant::now());
+        let mut decision = trace_status
+            .or(remembered)
+            .map(|it| self.common.describe(it));
+        // The nodes that had the logs remember them for a shorter time.
+        match decision.as_mut().filter(|_| self.common.accepts_logs) {
+            Some(SamplingDecision::Kept(text)) => text.push_str("; its logs go to output.logs"),
+            Some(SamplingDecision::Dropped(text)) => {
+                text.push_str("; its logs go to other_logs_to")
+            }
+            _ => {}
+        }
         // The caller may have stopped waiting.
-        let _ = query
-            .reply
-            .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
+        let _ = query.reply.send(decision);
     }
 
     /// After a stall of this node, its peers get one more tick to deliver the spans that waited.
@@ -375,7 +409,7 @@ impl SamplingWorker {
 
     /// Decides the due traces, and starts a job that persists the decisions and carries them out.
     fn start_round(&mut self) {
-        let (import, mut page) = self.take_import();
+        let (import, mut page, mut sampled_ids) = self.take_import();
         let mut due = self.traces.due(Instant::now());
         self.is_round_due = due.len() >= ROUND_TRACES || !self.imports.is_empty();
         if due.is_empty() && import.is_none() {
@@ -398,6 +432,7 @@ impl SamplingWorker {
         // They apply to the late spans that are indexed during the job.
         let (covered, read) = (self.covered_position(), self.read);
         self.traces.remember_round(&decisions, covered, second);
+        sampled_ids.extend(self.remember_sampled(&decisions, second));
         page.extend(decisions);
         let mut selection = SpanSelection::new(&self.traces, false);
         for (id, trace) in &due {
@@ -410,11 +445,11 @@ impl SamplingWorker {
         let (sender, journal) = (self.sender(), self.journal.clone());
         self.job.spawn(async move {
             let mut locked = journal.lock().await;
-            match locked.record(covered, &page).await {
+            match locked.record_with_ids(covered, &page, &sampled_ids).await {
                 Ok(()) => locked.keep_last_page_until(read),
                 Err(error) => sender.common.log_journal_error(&sender.queue, &error),
             }
-            drop((locked, page));
+            drop((locked, page, sampled_ids));
 
             let has_spans = !selection.is_empty();
             let failures = sender.send(selection, &SpanDestination::On).await;

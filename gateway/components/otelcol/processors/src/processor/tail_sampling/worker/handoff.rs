@@ -11,8 +11,9 @@ use ring::RingKey;
 
 use super::{
     super::{
-        moved_decisions::encode_decisions,
-        traces::{CachedDecision, Decisions, ROUND_TRACES, SpanOutcome},
+        moved_decisions::{MovedDecisions, encode_decisions},
+        sampled_ids::{CHUNK_IDS, SampledId},
+        traces::{Decisions, ROUND_TRACES, SpanOutcome},
     },
     FinishedJob, SamplingWorker,
     sender::{NO_DESTINATION, SpanDestination, SpanSelection},
@@ -74,22 +75,28 @@ impl SamplingWorker {
         });
     }
 
-    /// Returns the cached decisions of each other member, once for each ring. They also stay in the
-    /// cache, because spans can still reach this node.
+    /// Returns the decisions of each other member, once for each ring. They also stay here, because
+    /// spans can still reach this node.
     fn select_moving_decisions(
         &mut self,
         export: &StateExport,
-    ) -> BTreeMap<String, Vec<CachedDecision>> {
+    ) -> BTreeMap<String, MovedDecisions> {
         let ring = export.ownership();
         let previous = self.exported_ring.replace(ring.clone());
         if previous.is_some_and(|previous| Arc::ptr_eq(&previous, ring)) {
             return BTreeMap::new();
         }
 
-        let mut members: BTreeMap<&str, Vec<CachedDecision>> = BTreeMap::new();
+        let mut members: BTreeMap<&str, MovedDecisions> = BTreeMap::new();
         for cached in self.traces.decisions() {
             if let Some(member) = export.new_owner(RingKey::from_identity(&cached.id)) {
-                members.entry(member).or_default().push(cached);
+                members.entry(member).or_default().cached.push(cached);
+            }
+        }
+        for (id, second) in self.logs.iter().flat_map(|logs| logs.ids.iter()) {
+            if let Some(member) = export.new_owner(RingKey::from_identity(&id)) {
+                let moved = members.entry(member).or_default();
+                moved.sampled_ids.push((id, second));
             }
         }
         let members = members.into_iter();
@@ -99,27 +106,33 @@ impl SamplingWorker {
     }
 
     /// Applies the decisions in a record. It is acknowledged once a journal page has them.
-    pub(super) fn import(&mut self, position: wal::Position, imported: Vec<CachedDecision>) {
-        let (decisions, excluded) = self.traces.import(position, imported);
+    pub(super) fn import(&mut self, position: wal::Position, mut moved: MovedDecisions) {
+        match &mut self.logs {
+            Some(logs) => logs.add(&self.common, &self.key, &moved.sampled_ids),
+            None => moved.sampled_ids.clear(),
+        }
+        let (decisions, excluded) = self.traces.import(position, moved.cached);
         for (number, spans) in excluded.into_iter().flat_map(|(_, trace)| trace.pieces) {
             self.finish_spans(number, spans, SpanOutcome::NotSampled);
         }
         self.update_count();
 
-        if decisions.is_empty() {
+        if decisions.is_empty() && moved.sampled_ids.is_empty() {
             self.acknowledge(position, &[]);
         } else {
-            self.imports.push_back((position, decisions));
+            self.imports
+                .push_back((position, decisions, moved.sampled_ids));
         }
     }
 
     /// Returns the record and the decisions of the oldest import, for the page of the next round.
-    pub(super) fn take_import(&mut self) -> (Option<wal::Position>, Decisions) {
-        let (position, decisions) = self.imports.pop_front().unzip();
-        let mut decisions = decisions.unwrap_or_default();
+    pub(super) fn take_import(&mut self) -> (Option<wal::Position>, Decisions, Vec<SampledId>) {
+        let Some((position, mut decisions, sampled_ids)) = self.imports.pop_front() else {
+            return (None, Decisions::new(), Vec::new());
+        };
         // The page would claim that the decision has evaluated the spans of a remainder.
         decisions.retain(|(id, decision)| decision.is_sampled || !self.traces.is_open(id));
-        (position, decisions)
+        (Some(position), decisions, sampled_ids)
     }
 }
 
@@ -128,14 +141,14 @@ async fn send_decisions(
     export: &StateExport,
     tenant: &Tenant,
     member: String,
-    decisions: Vec<CachedDecision>,
+    decisions: MovedDecisions,
 ) {
-    for part in decisions.chunks(ROUND_TRACES) {
-        if export
-            .send(&member, encode_decisions(tenant, part))
-            .await
-            .is_err()
-        {
+    let mut cached = decisions.cached.chunks(ROUND_TRACES);
+    let mut ids = decisions.sampled_ids.chunks(CHUNK_IDS);
+    for _ in 0..cached.len().max(ids.len()) {
+        let (cached, ids) = (cached.next(), ids.next());
+        let chunk = encode_decisions(tenant, cached.unwrap_or_default(), ids.unwrap_or_default());
+        if export.send(&member, chunk).await.is_err() {
             return;
         }
     }

@@ -54,6 +54,9 @@ impl SamplingWorker {
         if let Some(finished) = self.job.join_next().await {
             self.finish_job(finished?).await;
         }
+        if let Some(logs) = &mut self.logs {
+            logs.finish().await?;
+        }
         self.requeue_undecided().await;
         if let Some(outgoing) = &mut self.outgoing {
             outgoing.flush().await?;

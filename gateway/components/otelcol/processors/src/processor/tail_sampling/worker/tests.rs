@@ -1,6 +1,7 @@
 //! Tests of the component with a real WAL and a paused clock.
 
 mod cluster;
+mod logs;
 mod stop;
 
 use std::{
@@ -30,6 +31,7 @@ use protos::{
 use support::testing::decode;
 use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 
+use self::logs::RecordedLogs;
 use super::{
     super::{Component, arrival::HandoffInput},
     *,
@@ -93,6 +95,7 @@ struct Fixture {
     services: Services,
     component: Arc<Component>,
     output: Arc<CountingOutput>,
+    logs: RecordedLogs,
     stop: CancellationToken,
     running: JoinHandle<Result<(), ComponentError>>,
     /// A blocking task stops the paused clock from auto-advancing.
@@ -116,8 +119,10 @@ impl Fixture {
             .configured()
             .replace(&"".into(), [SAMPLER.into()].into());
         let output = Arc::new(CountingOutput::default());
-        let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
-        let component = Component::new(&arguments, ctx, output.clone()).unwrap();
+        let mut arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
+        let logs = RecordedLogs::default();
+        let sampled_logs = logs.connect(&mut arguments, &services);
+        let component = Component::new(&arguments, ctx, output.clone(), sampled_logs).unwrap();
         let component = Arc::new(component);
         let stop = CancellationToken::new();
         let running = tokio::spawn(component.clone().run(stop.clone()));
@@ -127,6 +132,7 @@ impl Fixture {
             services,
             component,
             output,
+            logs,
             stop,
             running,
             _stands_still: stands_still,

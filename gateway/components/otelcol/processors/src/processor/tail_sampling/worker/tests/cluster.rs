@@ -11,7 +11,10 @@ use engine::services::DrainLimits;
 use futures::future::BoxFuture;
 use ring::{Cluster, EncryptedUdp, Key, KeyRing};
 
-use super::*;
+use super::{
+    logs::{FOLLOWS, NO_CACHE},
+    *,
+};
 
 const CLUSTERED: &str = "clustering { enabled = true }";
 
@@ -20,6 +23,7 @@ struct Network {
     gossip: ChannelTransport,
     nodes: Mutex<BTreeMap<String, ClusterNode>>,
     refuses_spans: AtomicBool,
+    ignores_lookups: AtomicBool,
 }
 
 impl PeerLink for Network {
@@ -31,6 +35,10 @@ impl PeerLink for Network {
         Box::pin(async move {
             if request.component == SAMPLER && self.refuses_spans.load(Ordering::Relaxed) {
                 return Err(PeerError::Refused(Refusal::unavailable("peer", "busy")));
+            }
+            let is_lookup = request.component.starts_with("decisions of ");
+            if is_lookup && self.ignores_lookups.load(Ordering::Relaxed) {
+                return std::future::pending().await;
             }
             let node = self.nodes.lock().get(member).cloned();
             let node = node.ok_or_else(|| PeerError::Unreachable("not started".to_owned()))?;
@@ -354,6 +362,92 @@ async fn queue_that_may_be_handed_off_keeps_only_undecided_spans() {
     let restarted = Fixture::new(&wals[0], &format!("decision_wait = \"1h\"\n{ERRORS}"));
     until("the other trace is read", || restarted.open() == 1).await;
     assert_eq!(restarted.queue().unwrap().items, 1);
+}
+
+/// Sends a line for each of the traces 1 to 80, and returns those of each output.
+async fn follow(fixture: &Fixture, tenant: &str) -> [Vec<u64>; 2] {
+    fixture.send_logs(tenant, &Vec::from_iter(1..=80)).await;
+    until("all logs leave", || fixture.logs.count(tenant) == 80).await;
+    fixture.logs.lines(tenant)
+}
+
+fn error_logs() -> [Vec<u64>; 2] {
+    [Vec::from_iter(1..=40), Vec::from_iter(41..=80)]
+}
+
+#[tokio::test]
+async fn logs_stay_on_their_node_and_follow_the_decisions_of_their_tenant() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], FOLLOWS).await;
+    let second = network.start(2, &wals[1], FOLLOWS).await;
+    network.until_shared().await;
+
+    first.send_as("a", &errors()).await;
+    first.send_as("b", &Vec::from_iter(-80..=-41)).await;
+    let (of_a, mut of_b) = tokio::join!(follow(&second, "a"), follow(&second, "b"));
+    of_b.reverse();
+    assert_eq!([of_a, of_b], [error_logs(), error_logs()]);
+    assert!(forwarded_spans(&first) > 0);
+    assert_eq!(first.log_counts(), [0; 4]);
+}
+
+#[tokio::test]
+async fn sampled_ids_move_to_a_new_owner_without_the_cache_and_survive_its_reload() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let blocks = format!("decision_wait = \"1s\"\n{CLUSTERED}\n{FOLLOWS}\n{NO_CACHE}\n{ERRORS}");
+    let first = network.start_with(1, &wals[0], &blocks).await;
+    first.send_as("", &errors()).await;
+    until("all are decided", || is_drained(&first)).await;
+
+    let second = network.start_with(2, &wals[1], &blocks).await;
+    until("the new owner has persisted the IDs", || {
+        journal(&second).is_some_and(|journal| journal.pending_records() > 0)
+    })
+    .await;
+    let second = second.reload(&blocks).await;
+    assert_eq!(follow(&second, "").await, error_logs());
+}
+
+#[tokio::test]
+async fn owner_learns_the_sampled_ids_that_another_node_has_decided() {
+    let network = Arc::new(Network::default());
+    network.refuses_spans.store(true, Ordering::Relaxed);
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], FOLLOWS).await;
+    let second = network.start(2, &wals[1], FOLLOWS).await;
+    network.until_shared().await;
+
+    first.send_as("", &errors()).await;
+    until("all are forwarded", || {
+        forwarded_spans(&first) + forwarded_spans(&second) == 40
+    })
+    .await;
+    network.refuses_spans.store(false, Ordering::Relaxed);
+    assert_eq!(follow(&second, "").await, error_logs());
+}
+
+#[tokio::test]
+async fn silent_owner_delays_only_logs_and_for_a_limited_time() {
+    let network = Arc::new(Network::default());
+    network.ignores_lookups.store(true, Ordering::Relaxed);
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = network.start(1, &wals[0], FOLLOWS).await;
+    let second = network.start(2, &wals[1], FOLLOWS).await;
+    network.until_shared().await;
+
+    let started = Instant::now();
+    first.send_as("", &errors()).await;
+    let [sampled, other] = follow(&first, "").await;
+    assert!(started.elapsed() >= Duration::from_secs(22));
+
+    let traces = |fixture: &Fixture| Vec::from_iter(fixture.forwarded().iter().map(|it| it.0));
+    assert_eq!(sampled, traces(&first));
+    assert!(traces(&second).iter().all(|trace| other.contains(trace)));
+    assert_eq!(forwarded_spans(&first) + forwarded_spans(&second), 40);
+    assert!(first.log_counts()[2] >= forwarded_spans(&second));
+    assert!(first.component.common.log_metrics.failed_lookups.get() > 0);
 }
 
 fn journal(fixture: &Fixture) -> Option<wal::Queue> {
