@@ -31,6 +31,9 @@ pub(super) enum PeerQuery {
         order: ui::CostOrder,
         #[serde(default)]
         destinations: crate::usage::DestinationFilter,
+        /// The title of a table, and the page up to which its rows are needed.
+        #[serde(default)]
+        later_page: Option<(String, usize)>,
     },
     /// Requests the payload of a member's dead letter, for an operator who has or lacks a login.
     DeadLetter {
@@ -196,11 +199,13 @@ async fn respond_locally(app: &App, query: &PeerQuery) -> String {
             seconds,
             order,
             destinations,
+            later_page,
         } => serde_json::to_string(&super::pages::node_cost(
             app,
             *seconds,
             *order,
             destinations,
+            later_page.as_ref(),
         )),
         PeerQuery::DeadLetter {
             letter,

@@ -1,11 +1,12 @@
-//! The recent rate of a group, over two minutes or the last interval of a slower sender.
+//! The recent rate of a group, over 90 seconds or the last interval of a slower sender.
 
 use std::{collections::VecDeque, time::Duration};
 
 use super::ROUND;
 
-/// The time over which a rate is averaged, unless the sender's interval is longer.
-pub const RATE_WINDOW: Duration = Duration::from_secs(120);
+/// The time over which a rate is averaged, unless the sender's interval is longer. A change is
+/// complete two rounds later, so within two minutes.
+pub const RATE_WINDOW: Duration = Duration::from_secs(90);
 
 const WINDOW_ROUNDS: u32 = (RATE_WINDOW.as_secs() / ROUND.as_secs()) as u32;
 
@@ -21,21 +22,32 @@ impl RecentRate {
             Some((last, sum)) if *last == round => *sum += items as f32,
             _ => self.0.push_back((round, items as f32)),
         }
-        while self.0.len() > 2 && self.0[1].0 + WINDOW_ROUNDS <= round {
-            self.0.pop_front();
-        }
+        let start = self.period_start(round);
+        self.0.drain(..start);
+    }
+
+    /// The position of the newest entry before the window. At least two entries follow from there.
+    fn period_start(&self, round: u32) -> usize {
+        let earlier = self
+            .0
+            .partition_point(|(number, _)| number + WINDOW_ROUNDS <= round);
+        earlier
+            .saturating_sub(1)
+            .min(self.0.len().saturating_sub(2))
     }
 
     /// The items per second at the end of `round`.
     pub(super) fn per_second(&self, round: u32) -> f64 {
-        let (Some(&(first, _)), Some(&(last, last_items))) = (self.0.front(), self.0.back()) else {
+        let start = self.period_start(round);
+        let (Some(&(first, _)), Some(&(last, last_items))) = (self.0.get(start), self.0.back())
+        else {
             return 0.0;
         };
-        let later = self.0.iter().skip(1);
-        let gaps = self.0.iter().zip(later.clone());
+        let later = self.0.range(start + 1..);
+        let gaps = self.0.range(start..).zip(later.clone());
         let interval = gaps.map(|(one, next)| next.0 - one.0).max().unwrap_or(0);
         let silence = round - last;
-        if silence >= WINDOW_ROUNDS.max(2 * interval) {
+        if silence >= WINDOW_ROUNDS && silence + 1 >= 2 * interval {
             return 0.0;
         }
 
@@ -52,6 +64,14 @@ impl RecentRate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rate_of_a_stopped_sender_falls_evenly() {
+        let mut rate = RecentRate::default();
+        (1..=20).for_each(|round| rate.add(round, 900.0));
+        let rates = [20, 22, 24, 26].map(|round| rate.per_second(round));
+        assert_eq!(rates, [60.0, 40.0, 20.0, 0.0]);
+    }
 
     #[test]
     fn rate_is_steady_and_follows_a_fall_within_two_minutes_or_two_scrapes() {

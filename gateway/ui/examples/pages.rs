@@ -72,6 +72,7 @@ fn cost_page() -> CostPage {
         title: title.into(),
         count_heading: String::new(),
         spenders,
+        pages: ui::Pagination::default(),
         more: 12,
     };
 

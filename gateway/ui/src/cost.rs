@@ -5,7 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use crate::{
-    BudgetTable, PageContext, PageSelection,
+    BudgetTable, PageContext, PageSelection, Pagination,
     chart::tenths,
     frame::{NavigationTab, nothing},
     units,
@@ -36,11 +36,13 @@ pub struct CostPage {
 pub struct CostTable {
     /// The title, such as `Services`.
     pub title: String,
-    /// The top entries, in descending order.
+    /// The entries of this page, in descending order.
     pub spenders: Vec<CostEntry>,
     /// The heading of the column with distinct counts, such as `Series`. Empty if there is none.
     pub count_heading: String,
-    /// The number of entries that are not shown.
+    /// The position of these entries in the table.
+    pub pages: Pagination,
+    /// The number of entries that are on no page.
     pub more: usize,
 }
 
@@ -111,11 +113,11 @@ impl CostPage {
                     "Data for "
                     @if self.shown.is_empty() { "all destinations, with every copy counted," } @else { (self.shown.join(", ")) }
                     " in the last " (units::duration(self.lasted))
-                    ". Sizes are uncompressed. Rates cover the last two minutes, or a longer scrape interval. Where figures are estimated, counts of series and values include only the sampled batches, so they can be too low."
+                    ". Sizes are uncompressed. Rates cover the last 90 seconds, or a longer scrape interval. Where figures are estimated, counts of series and values include only the sampled batches, so they can be too low."
                 }
                 (self.selection.order_links())
             }
-            @for part in &self.parts { (part.table()) }
+            @for part in &self.parts { (part.table(&self.selection)) }
             (self.budgets.render(frame))
         };
         frame.page(NavigationTab::Cost, "Cost", &content)
@@ -123,7 +125,7 @@ impl CostPage {
 }
 
 impl CostTable {
-    fn table(&self) -> Markup {
+    fn table(&self, selection: &PageSelection) -> Markup {
         let has_values = !self.count_heading.is_empty();
         html! {
             h2 { (self.title) }
@@ -145,6 +147,7 @@ impl CostTable {
                     tbody { @for spender in &self.spenders { (spender.row(&self.count_heading)) } }
                 }
             }
+            (selection.page_links(&self.title, self.pages))
             @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
         }
     }

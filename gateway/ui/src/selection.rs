@@ -42,6 +42,10 @@ pub struct PageSelection {
     pub sort: CostOrder,
     /// The destination that the cost tables count, or `None` for the largest of each signal.
     pub destination: Option<String>,
+    /// The title of the cost table that `page` applies to.
+    pub table: Option<String>,
+    /// The page of that table, counted from 1.
+    pub page: Option<usize>,
     /// The names of all members. Empty without a cluster.
     #[serde(skip)]
     pub members: Vec<String>,
@@ -97,6 +101,21 @@ impl PageSelection {
     /// Returns a link that keeps the selected destination.
     fn link(&self, query: &str, is_current: bool, text: &str) -> Markup {
         link(query, self.destination.as_deref(), is_current, text)
+    }
+
+    pub(crate) fn page_links(&self, table: &str, pages: crate::Pagination) -> Markup {
+        let range = self.range.map(|range| range.to_string());
+        let kept = [
+            ("node", self.node.as_deref().unwrap_or_default()),
+            ("range", range.as_deref().unwrap_or_default()),
+            ("sort", self.sort.name()),
+            (
+                "destination",
+                self.destination.as_deref().unwrap_or_default(),
+            ),
+            ("table", table),
+        ];
+        pages.links("rows", "page", &kept)
     }
 
     pub(crate) fn destination_links(&self, destinations: &[String]) -> Markup {

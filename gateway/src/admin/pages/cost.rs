@@ -10,7 +10,7 @@ use axum::{extract::Query, response::Response};
 use serde::{Deserialize, Serialize};
 use ui::{
     ALL_DESTINATIONS, AggregationRules, BudgetTable, CostBasis, CostEntry, CostOrder, CostPage,
-    CostTable, PageSelection,
+    CostTable, PageSelection, Pagination,
 };
 
 use super::{PageRequest, log_budgets};
@@ -25,12 +25,15 @@ use crate::{
     },
 };
 
-/// Maximum number of rows per table.
+/// The rows of a table on one page.
 const SHOWN: usize = 20;
 
 /// Number of rows per table that each node reports. It exceeds [`SHOWN`], because a row can rank
 /// higher in the cluster than on one node.
 const REPORTED: usize = 60;
+
+/// The most rows of a table on all pages. Each node sends all rows up to the requested page.
+const ROWS_MAX: usize = 1000;
 
 /// A total from fewer batches has a standard error above 30%.
 const TOTAL_BATCHES_MIN: u64 = 10;
@@ -46,6 +49,26 @@ enum TableKind {
     Labels,
     Tenants,
     Destinations,
+}
+
+impl TableKind {
+    /// The title, and the heading of the column with distinct counts.
+    fn headings(self) -> (&'static str, &'static str) {
+        match self {
+            Self::ServiceTotals => ("Services", ""),
+            Self::Services => ("Services by signal", ""),
+            Self::Metrics => ("Metrics", "Series"),
+            Self::Labels => ("Labels", "Values"),
+            Self::Tenants => ("Tenants", ""),
+            Self::Destinations => ("Destinations", ""),
+        }
+    }
+}
+
+/// The title of the table whose later page is requested, and that page's number.
+fn later_page(selection: &PageSelection) -> Option<(String, usize)> {
+    let page = selection.page.filter(|page| *page > 1)?;
+    Some((selection.table.clone()?, page))
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,7 +99,9 @@ pub(super) async fn page(
     Query(mut selection): Query<PageSelection>,
 ) -> Response {
     let (seconds, order) = (selection.range.unwrap_or(u64::MAX), selection.sort);
+    let later = later_page(&selection);
     let query = |destinations| PeerQuery::Cost {
+        later_page: later.clone(),
         seconds,
         order,
         destinations,
@@ -134,6 +159,7 @@ pub(in crate::admin) fn node_cost(
     seconds: u64,
     order: CostOrder,
     filter: &DestinationFilter,
+    later_page: Option<&(String, usize)>,
 ) -> NodeCost {
     let totals = app
         .usage()
@@ -171,8 +197,10 @@ pub(in crate::admin) fn node_cost(
         .map(|(kind, rows)| (*kind, rows.len()))
         .collect();
     let rows = tables.into_iter().flat_map(|(kind, rows)| {
+        let later_page = later_page.filter(|(title, _)| title == kind.headings().0);
+        let skipped = later_page.map_or(0, |(_, page)| page.saturating_mul(SHOWN).min(ROWS_MAX));
         sort_rows(rows, order)
-            .take(REPORTED)
+            .take(REPORTED + skipped)
             .map(move |(key, sum)| (kind, key, sum))
     });
     let destinations = totals
@@ -266,15 +294,15 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
     let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
     let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
+    // A later page shows only its table and the totals.
+    let later = later_page(&selection);
+    if let Some((title, _)) = &later {
+        tables.retain(|kind, _| {
+            matches!(kind, TableKind::Destinations) || title == kind.headings().0
+        });
+    }
     let parts = tables.into_iter().map(|(kind, rows)| {
-        let (title, count_heading) = match kind {
-            TableKind::ServiceTotals => ("Services", ""),
-            TableKind::Services => ("Services by signal", ""),
-            TableKind::Metrics => ("Metrics", "Series"),
-            TableKind::Labels => ("Labels", "Values"),
-            TableKind::Tenants => ("Tenants", ""),
-            TableKind::Destinations => ("Destinations", ""),
-        };
+        let (title, count_heading) = kind.headings();
         let whole = if kind == TableKind::Destinations {
             all_bytes
         } else {
@@ -283,12 +311,16 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
         let lengths = nodes
             .iter()
             .filter_map(|node| node.lengths.get(&kind).copied());
+        let length = lengths.fold(rows.len(), usize::max);
+        let page = later.as_ref().filter(|(paged, _)| paged == title);
+        let pages = Pagination::new(page.map(|(_, page)| *page), SHOWN, length.min(ROWS_MAX));
         CostTable {
             title: title.to_owned(),
             count_heading: count_heading.to_owned(),
-            more: lengths.fold(rows.len(), usize::max).saturating_sub(SHOWN),
-            spenders: sort_rows(rows, selection.sort)
-                .take(SHOWN)
+            more: length.saturating_sub(ROWS_MAX),
+            pages,
+            spenders: pages
+                .select(sort_rows(rows, selection.sort))
                 .map(|(key, sum)| CostEntry {
                     aggregation: propose_aggregation(&savings, kind, &key),
                     basis: basis_of(&sum, lasted),
@@ -357,6 +389,37 @@ fn cost_entry(key: RowKey, sum: &GroupTotals, whole: f64) -> CostEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_page_continues_its_table() {
+        let rows = (0..45).map(|number| {
+            let key = RowKey {
+                name: number.to_string(),
+                signal: "logs".into(),
+                rule: None,
+            };
+            (TableKind::Tenants, key, GroupTotals::new(1, 100 - number))
+        });
+        let node = NodeCost {
+            lasted: Duration::ZERO,
+            bytes: 100.0,
+            rows: rows.collect(),
+            destinations: Vec::new(),
+            lengths: BTreeMap::new(),
+            budgets: BudgetTable::default(),
+        };
+        let selection = PageSelection {
+            table: Some("Tenants".to_owned()),
+            page: Some(3),
+            ..PageSelection::default()
+        };
+        let page = merge_costs(vec![node], selection, false);
+        let names = page.parts[0]
+            .spenders
+            .iter()
+            .map(|entry| entry.name.as_str());
+        assert_eq!(Vec::from_iter(names), ["40", "41", "42", "43", "44"]);
+    }
 
     #[test]
     fn estimates_from_few_batches_are_marked() {
