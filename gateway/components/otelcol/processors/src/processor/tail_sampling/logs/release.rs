@@ -27,9 +27,8 @@ const COMMIT_PARTS: usize = 256;
 /// sending it alone.
 const UNMERGED_BYTES_MIN: usize = 8 << 10;
 
-/// Exporters compress larger batches before they queue them, so that a burst does not fill the WAL's
-/// buffers.
-const COMPRESSED_BYTES_MIN: usize = 128 << 10;
+/// Exporters compress larger batches with their own codec before they queue them, and so only once.
+const COMPRESSED_BYTES_MIN: usize = 32 << 10;
 
 /// Consecutive log records of one trace.
 #[derive(Clone, Copy, Debug)]
@@ -119,6 +118,8 @@ pub(super) struct LogRelease<'a> {
     acks: Vec<(wal::Position, u64, u64)>,
     pub(super) runs: Vec<TraceRun>,
     bytes: usize,
+    /// Whether no request was stored compressed.
+    is_plain: bool,
 }
 
 impl<'a> LogRelease<'a> {
@@ -131,6 +132,7 @@ impl<'a> LogRelease<'a> {
             acks: Vec::new(),
             runs: Vec::new(),
             bytes: 0,
+            is_plain: true,
         };
         release.add(first);
         release
@@ -164,6 +166,7 @@ impl<'a> LogRelease<'a> {
         let forwarded = sampled + others - dropped;
         self.acks.push((request.position, forwarded, dropped));
         self.bytes += request.body.len();
+        self.is_plain &= request.original.frame().codec == Codec::Identity;
         self.context.owned_since = self.context.owned_since.max(request.context.owned_since);
         self.runs.append(&mut request.runs);
     }
@@ -226,9 +229,19 @@ impl<'a> LogRelease<'a> {
     }
 
     /// Emits the batches, and acknowledges the requests.
-    pub(super) fn emit(self, checkpoint: Checkpoint, step: &mut Step) {
-        let outputs = self.outputs;
-        let parts = self.parts.into_iter().map(|part| part.route(outputs));
+    pub(super) fn emit(mut self, checkpoint: Checkpoint, step: &mut Step) {
+        // Only the first batch of a commit can stay uncompressed, so the larger output goes first.
+        let lines = |is_sampled: bool| {
+            let parts = self.parts.iter().filter(|it| it.is_sampled == is_sampled);
+            parts.map(ReleasedPart::items).sum::<u64>()
+        };
+        let is_mostly_sampled = lines(true) > lines(false);
+        self.parts
+            .sort_by_key(|it| it.is_sampled != is_mostly_sampled);
+
+        let (outputs, is_plain) = (self.outputs, self.is_plain);
+        let parts = self.parts.into_iter();
+        let parts = parts.map(|part| part.route(outputs, is_plain));
         step.emit(Output::routed(self.context, parts).with_checkpoint(checkpoint));
         for (position, forwarded, dropped) in self.acks {
             step.ack(position, forwarded, &[(NOT_SAMPLED, dropped)]);
@@ -237,10 +250,19 @@ impl<'a> LogRelease<'a> {
 }
 
 impl ReleasedPart {
-    fn route(self, outputs: &LogOutputs) -> (Arc<dyn Consumer>, Payload) {
+    fn items(&self) -> u64 {
+        match &self.content {
+            PartContent::Original(original) => original.items(),
+            PartContent::Merged { items, .. } => *items,
+        }
+    }
+
+    fn route(self, outputs: &LogOutputs, is_plain: bool) -> (Arc<dyn Consumer>, Payload) {
         let payload = match self.content {
             PartContent::Original(original) => original,
             PartContent::Merged { bodies, items } => match protos::merge(&bodies) {
+                // Forwarding would not have compressed these requests for the WAL either.
+                body if is_plain => OtlpPayload::verbatim(Signal::Logs, items, body),
                 body if body.len() < COMPRESSED_BYTES_MIN => {
                     OtlpPayload::plain(Signal::Logs, items, body)
                 }
