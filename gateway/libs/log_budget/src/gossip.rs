@@ -19,7 +19,7 @@ const BUDGET_MARK: u64 = 1 << 63;
 const LATE_MARK: u64 = 1 << 62;
 
 /// The resolution of a lag. A lower one counts as none.
-const LAG_STEP_SECONDS: i64 = 8;
+pub(crate) const LAG_STEP_SECONDS: i64 = 8;
 
 /// Takes the place of a service in the key for the sum of the services that are not named.
 const REST_SUM: u64 = 0;

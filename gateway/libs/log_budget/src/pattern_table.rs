@@ -38,6 +38,8 @@ pub(crate) struct PatternState {
     pub(crate) text: String,
     /// The decayed sum of its bytes.
     pub(crate) bytes: f64,
+    /// The size of its last line.
+    pub(crate) line_bytes: f64,
     /// The decayed number of its lines that have a verdict.
     pub(crate) decided_lines: f64,
     kind: PatternKind,
@@ -82,6 +84,7 @@ impl PatternTable {
         }
         if let Some(state) = self.patterns.get_mut(&pattern.hash) {
             state.bytes += bytes;
+            state.line_bytes = bytes;
             state.idle_seconds = 0;
             self.bytes += bytes;
         }
@@ -114,6 +117,7 @@ impl PatternTable {
                 PatternKind::Level => "(other lines)".to_owned(),
             },
             bytes: 0.0,
+            line_bytes: 0.0,
             decided_lines: 0.0,
             kind,
             idle_seconds: 0,

@@ -9,10 +9,20 @@ use protos::StateCharge;
 
 use crate::{
     arrivals::ServiceArrivals,
+    gossip::LAG_STEP_SECONDS,
     line_seconds::LineSeconds,
     seconds::{HeldPeak, INTERVAL_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS},
     tally::{LineRun, ServiceAllowance},
 };
+
+/// A flood that arrives late. If it pauses, its missing lines are still to come.
+#[derive(Clone, Copy, Debug)]
+struct LateFlood {
+    demand: f64,
+    lag: i64,
+    /// The second of arrival until which they are expected.
+    until: i64,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ServiceRates {
@@ -25,10 +35,11 @@ pub(crate) struct ServiceRates {
     /// The rate in `bytes` at the lines that arrive.
     line_rate: HeldPeak,
     /// The seconds by which the batch with that rate was late.
-    pub(crate) lag: i64,
+    lag: i64,
     /// The same rate at lines that arrive after newer ones. If several senders flush in turn, only
     /// those seconds are complete.
     completed_rate: HeldPeak,
+    late_flood: Option<LateFlood>,
 }
 
 impl ServiceRates {
@@ -77,9 +88,31 @@ impl ServiceRates {
         self.arrivals.highest_rate(now).min(self.line_rate.value)
     }
 
-    /// The same for the other nodes, which add it up over the nodes and over time.
-    pub(crate) fn reported_demand(&self, now: i64) -> f64 {
+    fn settled_demand(&self, now: i64) -> f64 {
         self.arrivals.settled_rate(now).min(self.line_rate.value)
+    }
+
+    /// The demand for the other nodes, which add it up over the nodes and over time, and its lag.
+    pub(crate) fn reported_demand(&self, now: i64) -> (f64, i64) {
+        let demand = self.settled_demand(now);
+        // Nodes often pause together, and then catch up faster than they can report it.
+        let paused = self
+            .late_flood
+            .filter(|flood| now <= flood.until && flood.demand > demand);
+        paused.map_or((demand, self.lag), |flood| (flood.demand, flood.lag))
+    }
+
+    /// Records whether the last run of a batch exceeds the share.
+    pub(crate) fn note_last_run(&mut self, run: &LineRun, now: i64) {
+        let lag = now - run.second;
+        // A longer lag is more likely a backlog, which ends without notice.
+        if (LAG_STEP_SECONDS..=2 * INTERVAL_SECONDS_MAX).contains(&lag) {
+            self.late_flood = run.allowance.map(|_| LateFlood {
+                demand: self.settled_demand(now),
+                lag,
+                until: now + lag.min(INTERVAL_SECONDS_MAX),
+            });
+        }
     }
 
     /// Returns an allowance for the lines of `second`, if the service exceeds `level` together with

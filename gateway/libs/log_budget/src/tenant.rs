@@ -149,7 +149,10 @@ impl TenantBudget {
         // Only now, because a batch can cover more seconds than are remembered.
         self.bucket.trim(self.now, &mut self.memory);
         for runs in tally.runs.chunk_by(LineRun::is_continued_by) {
-            if let Some(service) = self.services.get_mut(&runs[0].service) {
+            if let Some(last) = runs.last()
+                && let Some(service) = self.services.get_mut(&last.service)
+            {
+                service.rates.note_last_run(last, self.now);
                 service.rates.bytes.trim(self.now, &mut self.memory);
             }
         }
@@ -357,9 +360,9 @@ impl TenantBudget {
         }
 
         for (hash, service) in &self.services {
-            let demand = service.rates.reported_demand(self.now);
+            let (demand, lag) = service.rates.reported_demand(self.now);
             if demand > 0.0 {
-                own.add(key, *hash, service.rates.lag, demand / self.budget);
+                own.add(key, *hash, lag, demand / self.budget);
             }
         }
     }
@@ -372,9 +375,10 @@ impl TenantBudget {
             service
                 .last_overflow
                 .take_if(|(second, _)| !is_recent(*second));
-            if service.last_overflow.is_none() {
-                service.thinning = None;
-            }
+            // Also without an overflow, or the first lines of patterns would get a new burst.
+            service
+                .thinning
+                .take_if(|thinning| !is_recent(thinning.aged_until));
             service.rates.bytes.expire(now - IDLE_SECONDS);
             if let Some(thinning) = &mut service.thinning {
                 thinning.received_shares.expire(now - IDLE_SECONDS);
@@ -394,7 +398,8 @@ impl TenantBudget {
     pub fn usage(&self, now: i64, patterns_max: usize) -> Vec<ServiceUsage> {
         let describe = |service: &ServiceState| {
             let bytes_per_second = service.rates.arrivals.rate(now);
-            let thinning = service.thinning.as_deref().filter(|_| patterns_max > 0);
+            let shows_patterns = patterns_max > 0 && service.last_overflow.is_some();
+            let thinning = service.thinning.as_deref().filter(|_| shows_patterns);
             ServiceUsage {
                 name: service.name.clone(),
                 bytes_per_second,

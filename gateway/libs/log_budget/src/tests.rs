@@ -203,6 +203,30 @@ fn late_lines_add_to_the_lines_that_their_second_has() {
 }
 
 #[test]
+fn late_flood_that_pauses_on_all_nodes_is_still_thinned() {
+    let senders = (0..3).map(|node| {
+        sender("cart", 0.7, retries)
+            .late(25)
+            .on(node)
+            .paused(40..57)
+    });
+    let mut cluster = SimulatedCluster::new(3, senders.collect());
+    assert_near(measure(&mut cluster, 30, 40), 1.0, 0.1);
+}
+
+#[test]
+fn budget_holds_if_all_patterns_of_many_services_are_rare() {
+    // Lengths and words differ, so that the patterns are not grouped.
+    let rare = |index: u64| {
+        let words = (0..=index % 20).map(|word| name(index % 200 * 20 + word) + " ");
+        words.collect()
+    };
+    let senders = (0..40).map(|index| sender(&format!("app{index}"), 0.04, rare));
+    let mut cluster = SimulatedCluster::new(1, senders.collect());
+    assert_near(measure(&mut cluster, 80, 60), 1.0, 0.1);
+}
+
+#[test]
 fn ordinary_backlog_passes_at_any_speed_beside_live_pods() {
     for (nodes, speed) in [(1, 1), (2, 1), (1, 3), (2, 3), (1, 100), (2, 100)] {
         let backlog = sender("cart", 0.9, retries).backlog(600, speed);

@@ -48,7 +48,7 @@ const CEILING_TOLERANCE: f64 = 0.03;
 pub(crate) struct ServiceThinning {
     pub(crate) table: PatternTable,
     /// The second of arrival to which the table has decayed.
-    aged_until: i64,
+    pub(crate) aged_until: i64,
     /// 1 for each second for which the service has received its share.
     pub(crate) received_shares: LineSeconds,
     /// The second of the first line that may be thinned. The pause before it earns no share.
@@ -189,7 +189,11 @@ impl ServiceThinning {
         let mut pairs = inputs.iter().zip(self.ceiling_inputs);
         if pairs.any(|(new, old)| (new - old).abs() > CEILING_TOLERANCE * old) {
             let patterns = self.table.patterns.values();
-            let volumes = patterns.map(|pattern| (pattern.bytes, 1.0));
+            // A rare pattern has the volume of a whole line when its next line is judged.
+            let volumes = patterns.map(|pattern| {
+                let volume = pattern.bytes.max(pattern.line_bytes);
+                (volume, pattern.bytes / volume)
+            });
             self.ceiling = find_level(volumes.collect(), target);
             self.ceiling_inputs = inputs;
         }

@@ -31,6 +31,8 @@ pub(super) struct SimulatedSender {
     line: fn(u64) -> String,
     node: usize,
     seconds: Range<i64>,
+    /// The seconds in which it writes lines, but sends none.
+    pause: Range<i64>,
     ticks_per_batch: i64,
     phase_seconds: i64,
     lag_seconds: i64,
@@ -57,6 +59,7 @@ impl SimulatedSender {
             line,
             node: 0,
             seconds: 0..i64::MAX,
+            pause: 0..0,
             ticks_per_batch: 1,
             phase_seconds: 0,
             lag_seconds: 0,
@@ -79,6 +82,10 @@ impl SimulatedSender {
 
     pub(super) fn during(self, seconds: Range<i64>) -> Self {
         Self { seconds, ..self }
+    }
+
+    pub(super) fn paused(self, pause: Range<i64>) -> Self {
+        Self { pause, ..self }
     }
 
     pub(super) fn every(mut self, seconds: i64) -> Self {
@@ -222,7 +229,8 @@ impl SimulatedCluster {
                     }
                 }
                 let ticks = self.tick + 1 + sender.phase_seconds * TICKS_PER_SECOND;
-                if ticks % sender.ticks_per_batch == 0 && !sender.batch.is_empty() {
+                let is_paused = sender.pause.contains(&(self.tick / TICKS_PER_SECOND));
+                if ticks % sender.ticks_per_batch == 0 && !is_paused && !sender.batch.is_empty() {
                     sender.node = (sender.node + usize::from(sender.rotates)) % self.nodes.len();
                     let node = &mut self.nodes[sender.node];
                     for _ in 0..self.refusals {
@@ -249,6 +257,9 @@ impl SimulatedCluster {
                 {
                     *sums.entry(*key).or_default() += value;
                 }
+            }
+            if now % 10 == 0 {
+                node.expire(now);
             }
             let peers = PeerReports::decode(sums.into_iter()).take(key);
             let mut own = NodeDemand::default();
