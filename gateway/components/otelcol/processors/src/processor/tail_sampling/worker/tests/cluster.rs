@@ -429,6 +429,21 @@ async fn owner_learns_the_sampled_ids_that_another_node_has_decided() {
 }
 
 #[tokio::test]
+async fn logs_request_decisions_from_all_members_while_default_routing_is_off() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    // Outside a graph, no member reports that it needs routing.
+    let blocks = format!("decision_wait = \"1s\"\n{FOLLOWS}\n{ERRORS}");
+    let first = network.start_with(1, &wals[0], &blocks).await;
+    let second = network.start_with(2, &wals[1], &blocks).await;
+    network.until_shared().await;
+
+    first.send_as("", &errors()).await;
+    assert_eq!(follow(&second, "").await, error_logs());
+    assert_eq!(forwarded_spans(&first), 40);
+}
+
+#[tokio::test]
 async fn silent_owner_delays_only_logs_and_for_a_limited_time() {
     let network = Arc::new(Network::default());
     network.ignores_lookups.store(true, Ordering::Relaxed);

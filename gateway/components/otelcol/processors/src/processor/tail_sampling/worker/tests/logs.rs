@@ -277,6 +277,26 @@ async fn sampled_ids_outlive_the_cache_and_a_restart_begins_the_wait_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn logs_that_have_left_without_an_acknowledgement_are_not_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::following(&directory, "");
+    fixture.send_logs("", &[1]).await;
+    fixture.send_logs("", &[3]).await;
+    let queue = fixture.services.wal().find_queue(&fixture.log_queue().name);
+    let queue = queue.unwrap();
+    let backlog = &fixture.component.common.backlog;
+    let progress = backlog.open_progress(&queue).unwrap();
+    let finished = queue.end().sequence() - 1;
+    progress.add(finished);
+
+    fixture.send_logs("", &[2]).await;
+    advance_until("all leave", || fixture.log_queue().items == 0).await;
+    assert_eq!(fixture.logs.lines(""), [vec![], vec![2]]);
+    assert!(progress.get() > finished);
+    fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn blocked_logs_delay_no_spans_and_a_reload_repeats_none() {
     let directory = tempfile::tempdir().unwrap();
     let fixture = Fixture::following(&directory, "");
