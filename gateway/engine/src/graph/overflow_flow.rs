@@ -1,4 +1,5 @@
-//! Warns about log budgets whose overflow skips the masking or the tenant that kept lines get later.
+//! Warns about log budgets whose overflow skips the masking or the tenant that kept lines get later,
+//! and about tail samplers with such a step on only one of their two log outputs.
 //!
 //! The tenant settings of an exporter do not count. They address one backend, so they cannot be on
 //! the overflow's path, and they apply again when the archive is restored through that exporter.
@@ -14,47 +15,85 @@ use self::protection::{Protection, find_protections};
 use super::{
     connections::{Connections, OutputArgument},
     plan::PlannedNode,
+    trace_logs::OTHER_LOGS_ARGUMENT,
 };
 
 /// The argument of `stage.budget` and `otelcol.processor.log_budget`.
 const OVERFLOW_ARGUMENT: &str = "overflow_to";
 
-/// Returns a warning for each component after a budget whose protection the overflow can bypass.
-pub(super) fn unprotected_overflows(
-    nodes: &[&PlannedNode],
-    connections: &Connections<'_>,
+/// The outputs of a component that divides logs.
+struct DividedLogs<'c, 'a> {
+    divider: &'a PlannedNode,
+    /// The path whose protections the other one needs.
+    protected: Vec<&'c OutputArgument<'a>>,
+    bypass: Vec<&'c OutputArgument<'a>>,
+    /// The argument of `bypass`.
+    argument: &'static str,
+}
+
+/// Returns a warning for each component after a budget or a sampler whose protection the other
+/// output can bypass.
+pub(super) fn unprotected_overflows<'a>(
+    nodes: &[&'a PlannedNode],
+    connections: &Connections<'a>,
 ) -> Vec<Diagnostic> {
     let mut reported = HashSet::new();
     let mut warnings = Vec::new();
-    for &budget in nodes {
-        let (overflow, kept): (Vec<_>, Vec<_>) = log_outputs(budget, connections)
-            .partition(|output| output.attribute.name.text == OVERFLOW_ARGUMENT);
-        if overflow.is_empty() {
-            continue;
-        }
-
-        for component in follow_logs(&kept, connections, |_| false) {
+    for divided in nodes.iter().flat_map(|node| divide_logs(node, connections)) {
+        for component in follow_logs(&divided.protected, connections, |_| false) {
             for protection in find_protections(component, connections) {
                 // One component cannot serve both paths without merging them, so a copy counts too.
                 let has_copy = |node: &PlannedNode| {
                     let mut others = find_protections(node, connections).into_iter();
                     others.any(|other| other.has_effect_of(&protection))
                 };
-                let unprotected = follow_logs(&overflow, connections, has_copy);
+                let unprotected = follow_logs(&divided.bypass, connections, has_copy);
                 let Some(destination) = unprotected.into_iter().find(|node| is_destination(node))
                 else {
                     continue;
                 };
                 // The instances of a template or a custom component share their blocks.
-                let blocks =
-                    [budget, component].map(|node| (node.source.name(), node.block.span.start));
+                let blocks = [divided.divider, component]
+                    .map(|node| (node.source.name(), node.block.span.start));
                 if reported.insert((blocks, protection.purpose)) {
-                    warnings.push(bypass_warning(budget, component, &protection, destination));
+                    warnings.push(bypass_warning(
+                        &divided,
+                        component,
+                        &protection,
+                        destination,
+                    ));
                 }
             }
         }
     }
     warnings
+}
+
+/// Both outputs of a sampler are meant for backends, so each is checked against the other.
+fn divide_logs<'c, 'a>(
+    divider: &'a PlannedNode,
+    connections: &'c Connections<'a>,
+) -> Vec<DividedLogs<'c, 'a>> {
+    let divide = |argument: &'static str| {
+        let (bypass, protected) = log_outputs(divider, connections)
+            .partition::<Vec<_>, _>(|output| output.attribute.name.text == argument);
+        (!bypass.is_empty()).then_some(DividedLogs {
+            divider,
+            protected,
+            bypass,
+            argument,
+        })
+    };
+    let Some(other) = divide(OTHER_LOGS_ARGUMENT) else {
+        return Vec::from_iter(divide(OVERFLOW_ARGUMENT));
+    };
+    let sampled = DividedLogs {
+        divider,
+        protected: other.bypass.clone(),
+        bypass: other.protected.clone(),
+        argument: "output.logs",
+    };
+    vec![other, sampled]
 }
 
 fn log_outputs<'c, 'a>(
@@ -99,20 +138,25 @@ fn is_destination(node: &PlannedNode) -> bool {
 }
 
 fn bypass_warning(
-    budget: &PlannedNode,
+    divided: &DividedLogs<'_, '_>,
     component: &PlannedNode,
     protection: &Protection,
     destination: &PlannedNode,
 ) -> Diagnostic {
+    let argument = divided.argument;
+    let (divider, place, logs) = match argument {
+        OVERFLOW_ARGUMENT => ("budget", "the budget of ", "the overflow"),
+        _ => ("sampler", "", argument),
+    };
     let message = format!(
-        "{} {} after the budget of {}, but the overflow reaches {} without passing through it",
+        "{} {} after {place}{}, but {logs} reaches {} without passing through it",
         component.id,
         protection.purpose.describe(),
-        budget.id,
+        divided.divider.id,
         destination.id
     );
-    Diagnostic::warning(&component.source, protection.span, message).with_note(
-        "help: move it before the budget, or put a copy with the same settings on the path of \
-         overflow_to",
-    )
+    Diagnostic::warning(&component.source, protection.span, message).with_note(format!(
+        "help: move it before the {divider}, or put a copy with the same settings on the path of \
+         {argument}"
+    ))
 }

@@ -10,7 +10,7 @@ use syntax::Diagnostic;
 
 use super::{
     InputSignals, UnsupportedSignal, connections::Connections, plan::PlannedNode,
-    temporality_order::is_routing_connector,
+    temporality_order::is_routing_connector, trace_logs::declared_signals,
 };
 
 /// The signals of the components whose arguments are known, by ID.
@@ -57,7 +57,7 @@ fn unsupported_signal(
 ) -> Option<(String, String)> {
     let signals = match signals.get(&target.id) {
         Some(signals) => *signals,
-        None => target.definition()?.input_signals,
+        None => declared_signals(target)?,
     };
     let consequence = match signals.unsupported(signal)? {
         UnsupportedSignal::Refused(_) => "their requests are refused",

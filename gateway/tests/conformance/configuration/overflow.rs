@@ -228,3 +228,42 @@ fn processors_after_the_log_budget_count_if_they_mask_its_logs() {
         assert_warning(&pipeline("traces"), &id, None);
     }
 }
+
+#[test]
+fn both_log_outputs_of_a_sampler_need_the_same_masking() {
+    const MASK: &str = "otelcol.processor.attributes.mask.input";
+    const OUT: &str = "otelcol.exporter.debug.out.input";
+    for (sampled, other, bypass) in [
+        (OUT, MASK, Some("output.logs")),
+        (MASK, OUT, Some("other_logs_to")),
+        (MASK, MASK, None),
+        (MASK, "", None),
+    ] {
+        let text = format!(
+            r#"otelcol.processor.tail_sampling "x" {{
+                other_logs_to = [{other}]
+                policy {{
+                    name = "all"
+                    type = "always_sample"
+                }}
+                output {{ logs = [{sampled}] }}
+            }}
+            otelcol.processor.attributes "mask" {{
+                action {{
+                    key    = "password"
+                    action = "delete"
+                }}
+                output {{ logs = [{OUT}] }}
+            }}
+            {DESTINATIONS}"#
+        );
+        let expected = bypass.map(|argument| {
+            format!(
+                "otelcol.processor.attributes.mask masks data after \
+                 otelcol.processor.tail_sampling.x, but {argument} reaches \
+                 otelcol.exporter.debug.out without passing through it"
+            )
+        });
+        assert_eq!(warnings_with("masks data", &text), Vec::from_iter(expected));
+    }
+}
