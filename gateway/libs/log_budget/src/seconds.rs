@@ -6,6 +6,9 @@ pub(crate) const WINDOW_SECONDS: i64 = 5;
 /// The longest interval between a sender's batches that is taken for steady traffic.
 pub(crate) const INTERVAL_SECONDS_MAX: i64 = 60;
 
+/// A longer lag is more likely a backlog, which says nothing about current traffic.
+pub(crate) const LAG_SECONDS_MAX: i64 = 120;
+
 /// Covers the longest interval, and the window before it.
 pub(crate) type MinuteRing = SecondRing<{ (INTERVAL_SECONDS_MAX + WINDOW_SECONDS + 2) as usize }>;
 

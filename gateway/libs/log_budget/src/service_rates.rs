@@ -11,7 +11,7 @@ use crate::{
     arrivals::ServiceArrivals,
     gossip::LAG_STEP_SECONDS,
     line_seconds::LineSeconds,
-    seconds::{HeldPeak, INTERVAL_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS},
+    seconds::{HeldPeak, INTERVAL_SECONDS_MAX, LAG_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS},
     tally::{LineRun, ServiceAllowance},
 };
 
@@ -89,7 +89,14 @@ impl ServiceRates {
     }
 
     fn settled_demand(&self, now: i64) -> f64 {
-        self.arrivals.settled_rate(now).min(self.line_rate.value)
+        /// A faster backlog has left its seconds before the other nodes could charge them.
+        const SPEED_MAX: f64 = 2.5;
+
+        let arrival_rate = self.arrivals.settled_rate(now);
+        if arrival_rate > SPEED_MAX * self.line_rate.value {
+            return 0.0;
+        }
+        arrival_rate.min(self.line_rate.value)
     }
 
     /// The demand for the other nodes, which add it up over the nodes and over time, and its lag.
@@ -105,8 +112,7 @@ impl ServiceRates {
     /// Records whether the last run of a batch exceeds the share.
     pub(crate) fn note_last_run(&mut self, run: &LineRun, now: i64) {
         let lag = now - run.second;
-        // A longer lag is more likely a backlog, which ends without notice.
-        if (LAG_STEP_SECONDS..=2 * INTERVAL_SECONDS_MAX).contains(&lag) {
+        if (LAG_STEP_SECONDS..=LAG_SECONDS_MAX).contains(&lag) {
             self.late_flood = run.allowance.map(|_| LateFlood {
                 demand: self.settled_demand(now),
                 lag,
@@ -115,17 +121,17 @@ impl ServiceRates {
         }
     }
 
-    /// Returns an allowance for the lines of `second`, if the service exceeds `level` together with
+    /// Returns an allowance for the lines of `run`, if the service exceeds `level` together with
     /// its rate `on_peers`.
     pub(crate) fn find_allowance(
         &self,
-        second: i64,
+        run: &LineRun,
         now: i64,
         level: f64,
         on_peers: f64,
     ) -> Option<ServiceAllowance> {
-        let mut own = self.bytes.rate_at(second);
-        if self.newest - second <= INTERVAL_SECONDS_MAX {
+        let mut own = self.bytes.rate_at(run.second);
+        if self.newest - run.second <= INTERVAL_SECONDS_MAX {
             own = own.max(self.completed_rate.value);
         }
         let own = own.min(self.arrivals.highest_rate(now));
@@ -144,6 +150,7 @@ impl ServiceRates {
         Some(ServiceAllowance {
             fraction: level / total,
             share: level * part,
+            income_min: level * (run.bytes as f64 / total).min(1.0),
         })
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct ServiceAllowance {
     pub(crate) fraction: f64,
     /// This node's part of the share, in bytes per second.
     pub(crate) share: f64,
+    /// The least that a new second earns. A node can get more than its average part of a second.
+    pub(crate) income_min: f64,
 }
 
 /// Consecutive lines of one service and second.

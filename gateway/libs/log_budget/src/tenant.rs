@@ -138,11 +138,10 @@ impl TenantBudget {
         }
         self.measure(&tally.runs);
 
-        if let Some(excess_start) = self.bucket.excess_start(self.now) {
-            for run in &mut tally.runs {
-                if run.second >= excess_start {
-                    run.allowance = self.find_allowance(run);
-                }
+        self.bucket.merge_excess(self.now);
+        for run in &mut tally.runs {
+            if self.bucket.is_excess(run.second, self.now) {
+                run.allowance = self.find_allowance(run);
             }
         }
 
@@ -213,7 +212,7 @@ impl TenantBudget {
         let on_peers = self.peers.of_service(run.service) * self.budget;
         let allowance = service
             .rates
-            .find_allowance(run.second, self.now, level, on_peers)?;
+            .find_allowance(run, self.now, level, on_peers)?;
         // Without memory for the patterns, more is kept.
         if service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {
             return None;
@@ -356,6 +355,7 @@ impl TenantBudget {
                     memory,
                 );
             }
+            self.bucket.merge_excess(self.now);
             self.bucket.trim(self.now, &mut self.memory);
         }
 

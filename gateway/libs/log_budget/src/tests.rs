@@ -239,6 +239,28 @@ fn ordinary_backlog_passes_at_any_speed_beside_live_pods() {
 }
 
 #[test]
+fn flood_in_an_old_backlog_spares_its_other_seconds_and_live_lines() {
+    let backlog = |budgets| {
+        sender("cart", budgets, retries)
+            .backlog(1800, 50)
+            .rotating()
+    };
+    let senders = vec![
+        backlog(5.0).during(0..1),
+        backlog(0.5).during(2..12),
+        sender("shop", 0.7, retries),
+    ];
+    let mut cluster = SimulatedCluster::new(3, senders);
+    cluster.run(20);
+    assert!(!cluster.senders[0].is_untouched());
+    assert!(
+        cluster.senders[1..]
+            .iter()
+            .all(SimulatedSender::is_untouched)
+    );
+}
+
+#[test]
 fn ordinary_backlog_passes_beside_a_live_flood_of_its_service() {
     let backlog = sender("cart", 0.9, retries).backlog(3600, 5);
     let mut cluster = SimulatedCluster::new(1, vec![backlog, sender("cart", 5.0, retries)]);

@@ -118,6 +118,7 @@ impl ServiceThinning {
         self.received_shares.trim(self.aged_until, memory);
 
         if income > 0.0 {
+            let income = unreserved.income_min.max(income);
             self.first_lines_bytes = (self.first_lines_bytes - income * FIRST_LINES_SHARE).max(0.0);
             self.carried = self
                 .balance
@@ -135,6 +136,7 @@ impl ServiceThinning {
         ServiceAllowance {
             fraction: allowance.fraction * rest,
             share: allowance.share * rest,
+            income_min: allowance.income_min * rest,
         }
     }
 
@@ -148,7 +150,9 @@ impl ServiceThinning {
         selector: &mut LineSelector,
         verdicts: &mut [Verdict],
     ) -> f64 {
-        let ServiceAllowance { fraction, share } = allowance;
+        let ServiceAllowance {
+            fraction, share, ..
+        } = allowance;
         self.update_ceiling(fraction * (self.table.bytes + self.table.exempt_bytes));
 
         // Within a second, the correction changes only once that second's share is overspent.

@@ -215,7 +215,7 @@ impl BudgetPipeline {
     }
 
     async fn dropped(&self, reason: &str) -> usize {
-        let reason = format!("reason=\"{reason}\"");
+        let reason = format!("outcome=\"dropped\",reason=\"{reason}\"");
         self.metric("corten_ledger_items_total{", &reason).await as usize
     }
 }
