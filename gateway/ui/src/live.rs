@@ -160,6 +160,7 @@ fn render_stream(frame: &PageContext, component: &str) -> Markup {
             button type="button" name="pause" aria-pressed="false" { "Pause" }
         }
         p.note role="status" #watched { "Waiting for data." }
+        p.note { "Only data on " (frame.node) " is shown. In a cluster, a receiver can route its data to another node." }
         noscript { p { a href=(stream) { "Show it as plain text" } ", which works without JavaScript." } }
         ol.live #batches aria-label="Batches, newest first" {}
     }
