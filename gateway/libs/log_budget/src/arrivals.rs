@@ -64,7 +64,12 @@ impl ServiceArrivals {
     /// The average over the last period, until the next batch is overdue.
     fn periodic_rate(&self, now: i64) -> Option<f64> {
         let period = self.period.as_ref()?;
-        let bytes = period.inner_bytes + self.bytes.get(self.last);
+        let mut last_bytes = self.bytes.get(self.last);
+        // The current second may still lack the batches of other senders.
+        if now == self.last {
+            last_bytes = last_bytes.max(self.bytes.get(self.last - period.seconds));
+        }
+        let bytes = period.inner_bytes + last_bytes;
         (now - self.last <= period.longest_gap + JITTER_SECONDS)
             .then(|| bytes / period.seconds as f64)
     }

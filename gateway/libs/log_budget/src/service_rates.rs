@@ -83,9 +83,22 @@ impl ServiceRates {
         hold_seconds
     }
 
+    /// The demand of a late flood whose lines are still expected, or 0. It stands in for the
+    /// arrivals, which are too low during a pause and for the first batches after it.
+    fn expected_demand(&self, now: i64) -> f64 {
+        let flood = self.late_flood.filter(|flood| now <= flood.until);
+        flood.map_or(0.0, |flood| flood.demand)
+    }
+
+    fn highest_arrival_rate(&self, now: i64) -> f64 {
+        self.arrivals
+            .highest_rate(now)
+            .max(self.expected_demand(now))
+    }
+
     /// The bytes per second that the service would use without a budget.
     pub(crate) fn demand(&self, now: i64) -> f64 {
-        self.arrivals.highest_rate(now).min(self.line_rate.value)
+        self.highest_arrival_rate(now).min(self.line_rate.value)
     }
 
     fn settled_demand(&self, now: i64) -> f64 {
@@ -113,8 +126,10 @@ impl ServiceRates {
     pub(crate) fn note_last_run(&mut self, run: &LineRun, now: i64) {
         let lag = now - run.second;
         if (LAG_STEP_SECONDS..=LAG_SECONDS_MAX).contains(&lag) {
+            // Only the timestamps show that the flood has slowed, because it may be catching up.
+            let (demand, _) = self.reported_demand(now);
             self.late_flood = run.allowance.map(|_| LateFlood {
-                demand: self.settled_demand(now),
+                demand: demand.min(self.bytes.rate_before(run.second)),
                 lag,
                 until: now + lag.min(INTERVAL_SECONDS_MAX),
             });
@@ -134,11 +149,11 @@ impl ServiceRates {
         if self.newest - run.second <= INTERVAL_SECONDS_MAX {
             own = own.max(self.completed_rate.value);
         }
-        let own = own.min(self.arrivals.highest_rate(now));
+        let own = own.min(self.highest_arrival_rate(now));
 
         // The peers report averages. If a sender takes the nodes in turn, those include the rest of
         // `own`, so only this node's average is added to them.
-        let average = own.min(self.arrivals.rate(now));
+        let average = own.min(self.arrivals.rate(now).max(self.expected_demand(now)));
         let total = own.max(average + on_peers);
         if total <= level || average <= 0.0 {
             return None;
@@ -150,7 +165,7 @@ impl ServiceRates {
         Some(ServiceAllowance {
             fraction: level / total,
             share: level * part,
-            income_min: level * (run.bytes as f64 / total).min(1.0),
+            level,
         })
     }
 }

@@ -15,8 +15,8 @@ pub(crate) struct ServiceAllowance {
     pub(crate) fraction: f64,
     /// This node's part of the share, in bytes per second.
     pub(crate) share: f64,
-    /// The least that a new second earns. A node can get more than its average part of a second.
-    pub(crate) income_min: f64,
+    /// The whole share. A node can get all lines of a second, whatever its average part is.
+    pub(crate) level: f64,
 }
 
 /// Consecutive lines of one service and second.
@@ -33,7 +33,9 @@ pub(crate) struct LineRun {
     pub(crate) is_behind: bool,
     /// Set if the lines may be thinned.
     pub(crate) allowance: Option<ServiceAllowance>,
-    /// The bytes that were charged to the allowance.
+    /// The bytes that the lines took from the shares of their seconds.
+    pub(crate) received: f64,
+    /// The bytes by which they lowered the service's balance.
     pub(crate) spent: f64,
 }
 
@@ -112,6 +114,7 @@ impl LineTally {
                 bytes,
                 is_behind: false,
                 allowance: None,
+                received: 0.0,
                 spent: 0.0,
             }),
         }

@@ -302,8 +302,8 @@ impl TenantBudget {
             if let Some(service) = self.services.get_mut(&run.service)
                 && let Some(thinning) = &mut service.thinning
             {
-                let own = thinning.receive_share(run.second, allowance, &mut self.memory);
-                run.spent = thinning.decide(own, self.budget, lines, selector, verdicts);
+                let own = thinning.receive_share(run, allowance, &mut self.memory);
+                run.spent += thinning.decide(own, self.budget, lines, selector, verdicts);
                 let outcomes = lines.iter().zip(verdicts);
                 for (line, _) in outcomes.filter(|(_, verdict)| **verdict == Verdict::Overflow) {
                     excess_lines += 1;
@@ -329,7 +329,7 @@ impl TenantBudget {
             self.add_bytes(run, tally.arrival, -(run.bytes as f64));
             let service = self.services.get_mut(&run.service);
             if let Some(thinning) = service.and_then(|service| service.thinning.as_mut()) {
-                thinning.balance += run.spent;
+                thinning.refund(run, &mut self.memory);
             }
         }
         self.level = None;

@@ -1,6 +1,8 @@
 //! Runs simulated clusters against floods, and checks what is kept.
 
 mod cluster;
+mod sampler;
+mod spread;
 
 use self::cluster::{BUDGET, SimulatedCluster, SimulatedSender, name};
 
@@ -324,6 +326,14 @@ fn refused_batches_are_not_a_flood() {
     cluster.refusals = 4;
     cluster.run(30);
     assert!(cluster.senders[0].is_untouched());
+}
+
+#[test]
+fn refused_batches_of_a_flood_earn_no_share() {
+    let senders = (0..3).map(|node| sender("cart", 1.0, retries).on(node));
+    let mut cluster = SimulatedCluster::new(3, senders.collect());
+    cluster.refusals = 2;
+    assert_near(measure(&mut cluster, 20, 30), 1.0, 0.08);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::{
     pattern_table::PatternTable,
     seconds::{SecondAmounts, WINDOW_SECONDS},
     selection::{LineSelector, SelectionBias},
-    tally::ServiceAllowance,
+    tally::{LineRun, ServiceAllowance},
 };
 
 /// A pattern with at most this many recent lines passes, however long they are.
@@ -49,7 +49,7 @@ pub(crate) struct ServiceThinning {
     pub(crate) table: PatternTable,
     /// The second of arrival to which the table has decayed.
     pub(crate) aged_until: i64,
-    /// 1 for each second for which the service has received its share.
+    /// The bytes that the service has received of each second's share.
     pub(crate) received_shares: LineSeconds,
     /// The second of the first line that may be thinned. The pause before it earns no share.
     first_second: i64,
@@ -95,49 +95,65 @@ impl ServiceThinning {
         self.table.charged_bytes() + self.received_shares.charged_bytes()
     }
 
-    /// Adds the share for `second` and a pause before it. Each second is paid once, in any order,
-    /// because the streams of a service can be late by different amounts. Returns what remains of
-    /// `allowance` after the lines that match `keep`.
+    /// Adds the allowed fraction of a run to the balance, as far as the shares of its second and of
+    /// a pause before it last. A run takes only its own part, because the streams of a service can
+    /// be late by different amounts. Returns what remains of `allowance` after the lines that match
+    /// `keep`.
     pub(crate) fn receive_share(
         &mut self,
-        second: i64,
+        run: &mut LineRun,
         allowance: ServiceAllowance,
         memory: &mut StateCharge,
     ) -> ServiceAllowance {
-        let unreserved = self.unreserved(allowance);
-        let share = unreserved.share;
-        let mut income = 0.0;
-        for second in (second - WINDOW_SECONDS + 1..=second).rev() {
-            if second == self.first_second - 1 || self.received_shares.get(second) > 0.0 {
+        let allowed = allowance.fraction * run.bytes as f64;
+        let mut missing = allowed;
+        for second in paying_seconds(run) {
+            if missing <= 0.0 || second == self.first_second - 1 {
                 break;
             }
+            let rest = allowance.level - self.received_shares.get(second);
+            let bytes = rest.clamp(0.0, missing);
             self.received_shares
-                .set(second, 1.0, self.aged_until, memory);
-            income += share;
+                .add(second, bytes, self.aged_until, memory);
+            missing -= bytes;
         }
         self.received_shares.trim(self.aged_until, memory);
+        run.received = allowed - missing;
 
+        let unreserved = self.unreserved_part(allowance.fraction);
+        let (income, share) = (run.received * unreserved, allowance.share * unreserved);
+        run.spent = -income;
         if income > 0.0 {
-            let income = unreserved.income_min.max(income);
             self.first_lines_bytes = (self.first_lines_bytes - income * FIRST_LINES_SHARE).max(0.0);
             self.carried = self
                 .balance
                 .clamp(BALANCE_RANGE.0 * share, BALANCE_RANGE.1 * share);
             self.balance = self.carried + income;
         }
-        unreserved
+        ServiceAllowance {
+            fraction: allowance.fraction * unreserved,
+            share,
+            ..allowance
+        }
     }
 
-    /// What remains of an allowance after the lines that match `keep`.
-    fn unreserved(&self, allowance: ServiceAllowance) -> ServiceAllowance {
-        let allowed = allowance.fraction * (self.table.bytes + self.table.exempt_bytes);
-        let reserved = self.table.exempt_bytes / allowed.max(f64::MIN_POSITIVE);
-        let rest = (1.0 - reserved).max(UNRESERVED_SHARE_MIN);
-        ServiceAllowance {
-            fraction: allowance.fraction * rest,
-            share: allowance.share * rest,
-            income_min: allowance.income_min * rest,
+    /// Takes back the income and the charge of a run, which its retry will have again.
+    pub(crate) fn refund(&mut self, run: &LineRun, memory: &mut StateCharge) {
+        self.balance += run.spent;
+        let mut rest = run.received;
+        for second in paying_seconds(run) {
+            let bytes = rest.min(self.received_shares.get(second));
+            self.received_shares
+                .add(second, -bytes, self.aged_until, memory);
+            rest -= bytes;
         }
+    }
+
+    /// The part of the allowed `fraction` that remains after the lines that match `keep`.
+    fn unreserved_part(&self, fraction: f64) -> f64 {
+        let allowed = fraction * (self.table.bytes + self.table.exempt_bytes);
+        let reserved = self.table.exempt_bytes / allowed.max(f64::MIN_POSITIVE);
+        (1.0 - reserved).max(UNRESERVED_SHARE_MIN)
     }
 
     /// Writes the verdicts for the lines of a run, which the table has counted. Returns the bytes
@@ -169,15 +185,17 @@ impl ServiceThinning {
             };
             pattern.decided_lines += 1.0;
 
+            let thinned = (corrected / pattern.bytes).min(1.0);
             let probability = if pattern.bytes <= self.ceiling {
                 1.0
             } else if pattern.decided_lines <= FIRST_LINES
                 && self.first_lines_bytes < first_lines_max
             {
-                self.first_lines_bytes += line.bytes;
+                // The pattern's own part of the share pays for the rest.
+                self.first_lines_bytes += line.bytes * (1.0 - thinned);
                 1.0
             } else {
-                (corrected / pattern.bytes).min(1.0)
+                thinned
             };
             *verdict = selector.select(line.randomness, probability, &mut self.bias);
             if *verdict != Verdict::Overflow {
@@ -202,4 +220,9 @@ impl ServiceThinning {
             self.ceiling_inputs = inputs;
         }
     }
+}
+
+/// The seconds whose shares can pay for a run, newest first.
+fn paying_seconds(run: &LineRun) -> impl Iterator<Item = i64> + use<> {
+    (run.second - WINDOW_SECONDS + 1..=run.second).rev()
 }

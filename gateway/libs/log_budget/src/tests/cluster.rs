@@ -24,6 +24,10 @@ pub(super) fn name(index: u64) -> String {
         .collect()
 }
 
+/// The time and the text of each line.
+type LineBatch = Vec<(i64, String)>;
+type BatchRoute = Box<dyn Fn(i64) -> (usize, i64)>;
+
 pub(super) struct SimulatedSender {
     service: String,
     /// Its rate as a multiple of the budget.
@@ -34,19 +38,25 @@ pub(super) struct SimulatedSender {
     /// The seconds in which it writes lines, but sends none.
     pause: Range<i64>,
     ticks_per_batch: i64,
-    phase_seconds: i64,
+    phase_ticks: i64,
     lag_seconds: i64,
     /// The seconds of lines that it sends in one second.
     speed: i64,
     /// Whether each batch goes to the next node.
     rotates: bool,
+    route: Option<BatchRoute>,
+    /// The flushed batches, each with its tick of arrival and its node.
+    in_flight: Vec<(i64, usize, LineBatch)>,
+    written_lines: u64,
     has_times: bool,
     is_exempt: bool,
     unwritten_bytes: f64,
-    batch: Vec<(i64, String)>,
+    batch: LineBatch,
     pub(super) lines: u64,
     pub(super) is_kept: Vec<bool>,
     pub(super) kept_bytes: f64,
+    /// The time and the size of each kept line.
+    kept_lines: Vec<(i64, usize)>,
     /// The sum of the sample rates.
     pub(super) restored_lines: f64,
 }
@@ -61,10 +71,13 @@ impl SimulatedSender {
             seconds: 0..i64::MAX,
             pause: 0..0,
             ticks_per_batch: 1,
-            phase_seconds: 0,
+            phase_ticks: 0,
             lag_seconds: 0,
             speed: 1,
             rotates: false,
+            route: None,
+            in_flight: Vec::new(),
+            written_lines: 0,
             has_times: true,
             is_exempt: false,
             unwritten_bytes: 0.0,
@@ -72,6 +85,7 @@ impl SimulatedSender {
             lines: 0,
             is_kept: Vec::new(),
             kept_bytes: 0.0,
+            kept_lines: Vec::new(),
             restored_lines: 0.0,
         }
     }
@@ -101,7 +115,19 @@ impl SimulatedSender {
     }
 
     pub(super) fn with_phase(mut self, seconds: i64) -> Self {
-        self.phase_seconds = seconds;
+        self.phase_ticks += seconds * TICKS_PER_SECOND;
+        self
+    }
+
+    /// Flushes this many tenths of a second earlier.
+    pub(super) fn with_phase_ticks(mut self, ticks: i64) -> Self {
+        self.phase_ticks += ticks;
+        self
+    }
+
+    /// `route` gets the second of a flush, and returns the node and the second of its arrival.
+    pub(super) fn routed(mut self, route: impl Fn(i64) -> (usize, i64) + 'static) -> Self {
+        self.route = Some(Box::new(route));
         self
     }
 
@@ -130,30 +156,47 @@ impl SimulatedSender {
         self.lines > 0 && !self.is_kept.contains(&false) && self.restored_lines == self.lines as f64
     }
 
-    fn write_lines(&mut self, tick: i64) {
-        self.unwritten_bytes += self.budgets * BUDGET / TICKS_PER_SECOND as f64;
+    fn write_lines(&mut self, tick: i64, budget: f64) {
+        self.unwritten_bytes += self.budgets * budget / TICKS_PER_SECOND as f64;
         let time = ((START_SECOND - self.lag_seconds) * TICKS_PER_SECOND + tick) * TICK;
         let time = i64::from(self.has_times) * time;
         loop {
-            let line = (self.line)(self.lines + self.batch.len() as u64);
+            let line = (self.line)(self.written_lines);
             if line.len() as f64 > self.unwritten_bytes {
                 return;
             }
             self.unwritten_bytes -= line.len() as f64;
+            self.written_lines += 1;
             self.batch.push((time, line));
         }
     }
 
-    fn attempt(&self, node: &mut TenantBudget, now: i64) -> (LineTally, Vec<Verdict>) {
+    fn flush(&mut self, tick: i64, nodes: usize) {
+        let second = tick / TICKS_PER_SECOND;
+        self.node = (self.node + usize::from(self.rotates)) % nodes;
+        let (node, arrival) =
+            (self.route.as_ref()).map_or((self.node, second), |route| route(second));
+        let arrival = tick + (arrival - second) * TICKS_PER_SECOND;
+        self.in_flight
+            .push((arrival, node, std::mem::take(&mut self.batch)));
+    }
+
+    fn attempt(
+        &self,
+        batch: &[(i64, String)],
+        node: &mut TenantBudget,
+        now: i64,
+        budget: u64,
+    ) -> (LineTally, Vec<Verdict>) {
         let mut tally = LineTally::new(now);
         tally.set_service(&self.service);
-        for (time, line) in &self.batch {
+        for (time, line) in batch {
             tally.add(*time, 0, line.len());
         }
-        node.count(&mut tally, BUDGET as u64);
+        node.count(&mut tally, budget);
 
-        let lines = self.batch.iter();
-        let candidates = Candidates::collect(&tally, BUDGET as u64, lines, |all, (time, text)| {
+        let lines = batch.iter();
+        let candidates = Candidates::collect(&tally, budget, lines, |all, (time, text)| {
             all.push(&LogLine {
                 text,
                 attributes: &[],
@@ -169,8 +212,8 @@ impl SimulatedSender {
         (tally, verdicts)
     }
 
-    fn record(&mut self, verdicts: Vec<Verdict>) {
-        for ((_, line), verdict) in self.batch.drain(..).zip(verdicts) {
+    fn record(&mut self, batch: LineBatch, verdicts: Vec<Verdict>) {
+        for ((time, line), verdict) in batch.into_iter().zip(verdicts) {
             self.lines += 1;
             self.is_kept.push(verdict != Verdict::Overflow);
             self.restored_lines += match verdict {
@@ -179,6 +222,7 @@ impl SimulatedSender {
                 Verdict::Overflow => continue,
             };
             self.kept_bytes += line.len() as f64;
+            self.kept_lines.push((time, line.len()));
         }
     }
 }
@@ -186,6 +230,8 @@ impl SimulatedSender {
 pub(super) struct SimulatedCluster {
     pub(super) nodes: Vec<TenantBudget>,
     pub(super) senders: Vec<SimulatedSender>,
+    /// In bytes per second.
+    pub(super) budget: f64,
     /// How often each batch is refused before it is stored.
     pub(super) refusals: usize,
     pub(super) is_partitioned: bool,
@@ -200,6 +246,7 @@ impl SimulatedCluster {
         Self {
             nodes: (0..nodes).map(node).collect(),
             senders,
+            budget: BUDGET,
             refusals: 0,
             is_partitioned: false,
             report_entries: 256,
@@ -216,6 +263,22 @@ impl SimulatedCluster {
         self.senders.iter().map(|sender| sender.kept_bytes).sum()
     }
 
+    /// The kept bytes with a timestamp in `seconds`, as a multiple of the budget.
+    pub(super) fn kept_budgets(&self, seconds: Range<i64>) -> f64 {
+        let lines = self.senders.iter().flat_map(|sender| &sender.kept_lines);
+        let bytes: usize = lines
+            .filter(|(time, _)| seconds.contains(&(time / TICK / TICKS_PER_SECOND - START_SECOND)))
+            .map(|(_, bytes)| bytes)
+            .sum();
+        bytes as f64 / (seconds.end - seconds.start) as f64 / self.budget
+    }
+
+    /// Discards the state of a node.
+    pub(super) fn restart(&mut self, node: usize) {
+        self.nodes[node] = TenantBudget::new(self.now(), StateCharge::default()).unwrap();
+        self.reports[node].clear();
+    }
+
     pub(super) fn run(&mut self, seconds: i64) {
         for _ in 0..seconds * TICKS_PER_SECOND {
             if self.tick % TICKS_PER_SECOND == 3 {
@@ -225,19 +288,25 @@ impl SimulatedCluster {
             for sender in &mut self.senders {
                 if sender.seconds.contains(&(self.tick / TICKS_PER_SECOND)) {
                     for step in 0..sender.speed {
-                        sender.write_lines(self.tick * sender.speed + step);
+                        sender.write_lines(self.tick * sender.speed + step, self.budget);
                     }
                 }
-                let ticks = self.tick + 1 + sender.phase_seconds * TICKS_PER_SECOND;
+                let ticks = self.tick + 1 + sender.phase_ticks;
                 let is_paused = sender.pause.contains(&(self.tick / TICKS_PER_SECOND));
                 if ticks % sender.ticks_per_batch == 0 && !is_paused && !sender.batch.is_empty() {
-                    sender.node = (sender.node + usize::from(sender.rotates)) % self.nodes.len();
-                    let node = &mut self.nodes[sender.node];
+                    sender.flush(self.tick, self.nodes.len());
+                }
+                let arrived = sender
+                    .in_flight
+                    .extract_if(.., |(tick, ..)| *tick <= self.tick);
+                for (_, node, batch) in arrived.collect::<Vec<_>>() {
+                    let (node, budget) = (&mut self.nodes[node], self.budget as u64);
                     for _ in 0..self.refusals {
-                        let (tally, _) = sender.attempt(node, now);
+                        let (tally, _) = sender.attempt(&batch, node, now, budget);
                         node.refund(&tally);
                     }
-                    sender.record(sender.attempt(node, now).1);
+                    let (_, verdicts) = sender.attempt(&batch, node, now, budget);
+                    sender.record(batch, verdicts);
                 }
             }
             self.tick += 1;
