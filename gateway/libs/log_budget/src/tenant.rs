@@ -12,6 +12,7 @@ use crate::{
     bucket::TokenBucket,
     find_level,
     gossip::service_key,
+    line_seconds::LineSeconds,
     pattern_table::PATTERN_BYTES,
     seconds::{INTERVAL_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS, WindowRing},
     selection::LineSelector,
@@ -42,6 +43,8 @@ const LEVEL_TOLERANCE: f64 = 1.03;
 struct ServiceState {
     name: String,
     rates: ServiceRates,
+    /// The bytes that could not be thinned, and that no flood has repaid.
+    whole_bytes: LineSeconds,
     /// The arrival of the last line that was over the budget, and the allowed fraction then.
     last_overflow: Option<(i64, f64)>,
     thinning: Option<Box<ServiceThinning>>,
@@ -52,6 +55,7 @@ impl ServiceState {
         let thinning = self.thinning.as_ref();
         SERVICE_BYTES
             + self.rates.bytes.charged_bytes()
+            + self.whole_bytes.charged_bytes()
             + thinning.map_or(0, |thinning| THINNING_BYTES + thinning.charged_bytes())
     }
 }
@@ -143,6 +147,7 @@ impl TenantBudget {
             if self.bucket.is_excess(run.second, self.now) {
                 run.allowance = self.find_allowance(run);
             }
+            self.add_whole_bytes(run, run.bytes as f64);
         }
 
         // Only now, because a batch can cover more seconds than are remembered.
@@ -153,6 +158,7 @@ impl TenantBudget {
             {
                 service.rates.note_last_run(last, self.now);
                 service.rates.bytes.trim(self.now, &mut self.memory);
+                service.whole_bytes.trim(self.now, &mut self.memory);
             }
         }
     }
@@ -202,6 +208,15 @@ impl TenantBudget {
         self.arrived_bytes.add(arrival, bytes);
         if let Some(service) = self.services.get_mut(&run.service) {
             service.rates.add(run.second, bytes, arrival, memory);
+        }
+    }
+
+    /// Has no effect on a run that may be thinned.
+    fn add_whole_bytes(&mut self, run: &LineRun, bytes: f64) {
+        if run.allowance.is_none()
+            && let Some(service) = self.services.get_mut(&run.service)
+        {
+            (service.whole_bytes).add(run.second, bytes, self.now, &mut self.memory);
         }
     }
 
@@ -302,6 +317,8 @@ impl TenantBudget {
             if let Some(service) = self.services.get_mut(&run.service)
                 && let Some(thinning) = &mut service.thinning
             {
+                let whole = &mut service.whole_bytes;
+                thinning.repay_burst(run.second, whole, allowance, &mut self.memory);
                 let own = thinning.receive_share(run, allowance, &mut self.memory);
                 run.spent += thinning.decide(own, self.budget, lines, selector, verdicts);
                 let outcomes = lines.iter().zip(verdicts);
@@ -327,6 +344,7 @@ impl TenantBudget {
         }
         for run in &tally.runs {
             self.add_bytes(run, tally.arrival, -(run.bytes as f64));
+            self.add_whole_bytes(run, -(run.bytes as f64));
             let service = self.services.get_mut(&run.service);
             if let Some(thinning) = service.and_then(|service| service.thinning.as_mut()) {
                 thinning.refund(run, &mut self.memory);
@@ -380,6 +398,7 @@ impl TenantBudget {
                 .thinning
                 .take_if(|thinning| !is_recent(thinning.aged_until));
             service.rates.bytes.expire(now - IDLE_SECONDS);
+            service.whole_bytes.expire(now - IDLE_SECONDS);
             if let Some(thinning) = &mut service.thinning {
                 thinning.received_shares.expire(now - IDLE_SECONDS);
             }

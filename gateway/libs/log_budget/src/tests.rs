@@ -4,6 +4,8 @@ mod cluster;
 mod sampler;
 mod spread;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use self::cluster::{BUDGET, SimulatedCluster, SimulatedSender, name};
 
 fn retries(index: u64) -> String {
@@ -79,6 +81,18 @@ fn slight_excess_is_thinned_once_the_burst_is_used() {
     let before = cluster.kept_bytes();
     cluster.run(100);
     assert_near(cluster.kept_bytes() - before, 100.0 * BUDGET, 0.02);
+}
+
+#[test]
+fn restarts_earn_a_flood_no_further_bursts() {
+    for budgets in [2.0, 10.0] {
+        let mut cluster = SimulatedCluster::new(1, vec![sender("cart", budgets, retries)]);
+        for _ in 0..4 {
+            cluster.run(25);
+            cluster.restart(0);
+        }
+        assert_near(cluster.kept_budgets(0..100), 1.0, 0.05);
+    }
 }
 
 #[test]
@@ -176,6 +190,24 @@ fn senders_that_take_the_nodes_in_turn_count_once() {
                 .iter()
                 .all(SimulatedSender::is_untouched)
         );
+    }
+}
+
+#[test]
+fn senders_that_flush_to_random_nodes_share_the_budget() {
+    for interval in [1, 10] {
+        let senders = (0..6).map(|index| {
+            let route = move |second: i64| {
+                let hash = xxh3_64_with_seed(&second.to_le_bytes(), index);
+                (hash as usize % 3, second)
+            };
+            let sender = sender(&format!("app{}", index / 2), 0.4, retries);
+            let phase = index as i64 * interval / 6;
+            sender.every(interval).with_phase(phase).routed(route)
+        });
+        let mut cluster = SimulatedCluster::new(3, senders.collect());
+        cluster.run(190);
+        assert_near(cluster.kept_budgets(60..180), 1.0, 0.1);
     }
 }
 
@@ -304,7 +336,7 @@ fn punctual_stream_does_not_take_the_share_of_a_late_one() {
 fn backlog_of_a_flood_gets_the_budget_of_its_seconds() {
     let mut cluster = SimulatedCluster::new(1, vec![sender("cart", 5.0, retries).every(50)]);
     cluster.run(50);
-    assert_near(cluster.kept_bytes(), 55.0 * BUDGET, 0.1);
+    assert_near(cluster.kept_bytes(), 50.0 * BUDGET, 0.05);
 }
 
 #[test]

@@ -38,7 +38,10 @@ const CORRECTION_SECONDS: f64 = 4.0;
 const CORRECTION_RANGE: (f64, f64) = (0.25, 1.5);
 
 /// The range of the balance that is carried into a second, in seconds of the share.
-const BALANCE_RANGE: (f64, f64) = (-3.0, 3.0);
+const BALANCE_RANGE: (f64, f64) = (-5.0, 3.0);
+
+/// A flood repays its excess in this many seconds before it was thinned.
+const REPAID_SECONDS: i64 = 2 * WINDOW_SECONDS;
 
 /// The relative change of its inputs after which the ceiling is computed again.
 const CEILING_TOLERANCE: f64 = 0.03;
@@ -93,6 +96,27 @@ impl ServiceThinning {
 
     pub(crate) fn charged_bytes(&self) -> usize {
         self.table.charged_bytes() + self.received_shares.charged_bytes()
+    }
+
+    /// Charges the `whole` bytes that passed as a burst just before `second`. A node that restarts
+    /// or takes over a flood cannot know that the burst is spent, so a burst is only a loan.
+    pub(crate) fn repay_burst(
+        &mut self,
+        second: i64,
+        whole: &mut LineSeconds,
+        allowance: ServiceAllowance,
+        memory: &mut StateCharge,
+    ) {
+        for earlier in second - REPAID_SECONDS..=second {
+            let bytes = whole.get(earlier);
+            if bytes > 0.0 {
+                whole.set(earlier, 0.0, self.aged_until, memory);
+                let share = (bytes * allowance.fraction).min(allowance.level);
+                self.received_shares
+                    .add(earlier, share, self.aged_until, memory);
+                self.balance -= bytes - share;
+            }
+        }
     }
 
     /// Adds the allowed fraction of a run to the balance, as far as the shares of its second and of

@@ -102,8 +102,9 @@ fn punctual_lines_leave_the_share_of_their_second_to_late_ones() {
                 pauses: &[],
             },
         );
-        // In the first and the last of these, only one of the streams is thinned or arrives.
-        for seconds in [10..35, 35..112, 112..END_SECOND] {
+        // In the first and the last of these, only one of the streams is thinned or arrives. The
+        // seconds before them have the burst and its repayment.
+        for seconds in [20..35, 35..112, 112..END_SECOND] {
             assert_near(cluster.kept_budgets(seconds), 1.0, 0.08);
         }
     }
@@ -124,39 +125,48 @@ fn late_flood_is_thinned_from_its_first_batch_after_a_pause() {
     }
 }
 
-/// A restarted node has forgotten the seconds of its waiting lines, and nodes that release the same
-/// second at different times each give it a share.
+const RESTARTS_AND_KILL: SamplerFaults = SamplerFaults {
+    outages: &[
+        NodeOutage {
+            node: 0,
+            seconds: 29..37,
+            hands_off: true,
+        },
+        NodeOutage {
+            node: 1,
+            seconds: 39..47,
+            hands_off: true,
+        },
+        NodeOutage {
+            node: 2,
+            seconds: 49..57,
+            hands_off: true,
+        },
+        NodeOutage {
+            node: 0,
+            seconds: 92..127,
+            hands_off: false,
+        },
+    ],
+    pauses: &[29..39, 39..49, 49..67, 92..109, 127..137],
+};
+
 #[test]
-fn rolling_restart_and_kill_keep_more() {
-    const FAULTS: SamplerFaults = SamplerFaults {
-        outages: &[
-            NodeOutage {
-                node: 0,
-                seconds: 29..37,
-                hands_off: true,
-            },
-            NodeOutage {
-                node: 1,
-                seconds: 39..47,
-                hands_off: true,
-            },
-            NodeOutage {
-                node: 2,
-                seconds: 49..57,
-                hands_off: true,
-            },
-            NodeOutage {
-                node: 0,
-                seconds: 92..127,
-                hands_off: false,
-            },
-        ],
-        pauses: &[29..39, 39..49, 49..67, 92..109, 127..137],
-    };
-    for balancer in BALANCERS {
-        let cluster = run(balancer, &FAULTS);
+fn budget_holds_through_a_rolling_restart_and_a_kill() {
+    let owners: [LoadBalancer; 3] = [|_| 0, |_| 1, |_| 2];
+    for owner in owners {
+        let cluster = run(owner, &RESTARTS_AND_KILL);
+        assert_near(cluster.kept_budgets(10..END_SECOND), 1.0, 0.1);
+    }
+}
+
+/// Nodes that release the same second of a service at different times each give it a share.
+#[test]
+fn service_on_several_nodes_keeps_more_until_the_faults_end() {
+    for balancer in &BALANCERS[1..] {
+        let cluster = run(*balancer, &RESTARTS_AND_KILL);
         let kept = cluster.kept_budgets(10..END_SECOND);
-        assert!((1.0..1.5).contains(&kept), "{kept}");
-        assert_near(cluster.kept_budgets(112..END_SECOND), 1.0, 0.15);
+        assert!((1.0..1.35).contains(&kept), "{kept}");
+        assert_near(cluster.kept_budgets(112..END_SECOND), 1.0, 0.1);
     }
 }
