@@ -9,6 +9,7 @@ pub mod clock;
 pub mod component_metrics;
 pub mod duration;
 pub mod encrypted_key;
+mod enforcement_mode;
 pub mod enrich;
 pub mod files;
 pub mod handler;
@@ -44,3 +45,4 @@ pub mod uuid;
 pub mod watch;
 
 pub use argument_error::{ArgumentError, ArgumentWarning};
+pub use enforcement_mode::EnforcementMode;

@@ -26,7 +26,7 @@ pub use self::{
     directory::{BudgetDirectory, BudgetUsage},
     outputs::BudgetOutputs,
 };
-use crate::{ArgumentError, component_metrics::counter};
+use crate::{ArgumentError, EnforcementMode, component_metrics::counter};
 
 /// The structured metadata or attribute that holds the number of lines that a kept line stands for.
 pub const SAMPLE_RATE: &str = "sample_rate";
@@ -50,19 +50,8 @@ pub struct BudgetArguments {
     #[attr]
     bytes_per_second: ByteSize,
     /// `enforce` thins the lines. `observe` changes nothing, and reports what would be thinned.
-    #[attr(default = BudgetMode::Enforce)]
-    mode: BudgetMode,
-}
-
-/// Whether a budget removes lines.
-#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-enum BudgetMode {
-    /// Lines over the budget are removed.
-    #[keyword("enforce")]
-    Enforce,
-    /// They are only counted.
-    #[keyword("observe")]
-    Observe,
+    #[attr(default = EnforcementMode::Enforce)]
+    mode: EnforcementMode,
 }
 
 impl BudgetArguments {
@@ -114,7 +103,7 @@ impl LineBudget {
             .tenants()
             .share_budgets(BudgetDirectory::of(services));
         self.budgets
-            .set_observing(self.arguments.mode == BudgetMode::Observe);
+            .set_observing(self.arguments.mode == EnforcementMode::Observe);
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             self.budgets.expire();
@@ -153,7 +142,7 @@ impl LineBudget {
         let mut selection = charge.budget.lock().select(&mut charge.tally, candidates);
         effects.add(&self.excess_lines, selection.excess_lines);
         effects.add(&self.excess_bytes, selection.excess_bytes);
-        if self.arguments.mode == BudgetMode::Enforce {
+        if self.arguments.mode == EnforcementMode::Enforce {
             effects.add(&self.budgets.removed_lines, selection.excess_lines);
         }
 
@@ -167,7 +156,8 @@ impl LineBudget {
             .verdicts
             .iter()
             .any(|verdict| *verdict != Verdict::Pass);
-        (has_effect && self.arguments.mode == BudgetMode::Enforce).then_some(selection.verdicts)
+        (has_effect && self.arguments.mode == EnforcementMode::Enforce)
+            .then_some(selection.verdicts)
     }
 }
 
