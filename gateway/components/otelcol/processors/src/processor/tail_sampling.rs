@@ -70,7 +70,7 @@ use engine::{
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use parking_lot::Mutex;
 use support::{
-    ArgumentError,
+    ArgumentError, EnforcementMode,
     rounds::{ActiveRounds, ROUND_BYTES_MAX},
 };
 use tokio_util::sync::CancellationToken;
@@ -137,6 +137,10 @@ pub struct Arguments {
     /// and move to a trace's new owner in a cluster.
     #[attr(default)]
     decision_cache: BTreeMap<String, u64>,
+    /// `enforce` drops the traces that are not sampled. `observe` forwards all spans unchanged and
+    /// all logs to `output.logs`, and counts what it would drop. This argument is specific to Corten.
+    #[attr(default = EnforcementMode::Enforce)]
+    mode: EnforcementMode,
     /// Makes the component accept logs. Those of sampled traces go to `output.logs`, and all others
     /// to these consumers, such as a log budget. `[]` drops the others. This argument is a public
     /// preview, and specific to Corten.
@@ -207,6 +211,10 @@ impl Arguments {
         self.clustering.as_ref().is_none_or(|block| block.enabled)
     }
 
+    fn observes(&self) -> bool {
+        self.mode == EnforcementMode::Observe
+    }
+
     /// Returns the size of a decision cache.
     fn cache(&self, key: &str) -> usize {
         let size = self
@@ -253,6 +261,7 @@ impl Arguments {
         DecisionSettings {
             records_probability: self.records_probability(&conditions),
             conditions,
+            observes: self.observes(),
             wait: self.decision_wait,
             wait_after_root: Some(wait_after_root).filter(|wait| !wait.is_zero()),
             bytes_max: Some(self.maximum_trace_size_bytes).filter(|bytes| *bytes > 0),
@@ -381,13 +390,14 @@ impl Component {
         let failures = log_metrics.failed_lookups.clone();
         let lookup = DecisionLookup::new(&ctx, routing.clone(), transfer.clone(), failures);
         let drop_reason = |name: &str| format!("drop_policy: {name}");
+        let drop_reasons: Vec<_> = policies.drop_names().map(drop_reason).collect();
         let common = SharedState {
             output: OutputPath::new(&ctx, output),
             intake: Intake::behind_backlog(&ctx),
             revisions: ctx.revisions(),
             rules: arguments.rules(conditions),
-            drop_reasons: policies.names().map(drop_reason).collect(),
-            meters: SamplingMetrics::new(&ctx, policies.names()),
+            meters: SamplingMetrics::new(&ctx, policies.names(), &drop_reasons),
+            drop_reasons,
             policies: Mutex::new(policies),
             budgets: TenantBudgets::default(),
             open: AtomicUsize::new(0),
@@ -417,6 +427,7 @@ impl Component {
         let log_outputs = LogOutputs {
             sampled: sampled_logs,
             other: other_logs.for_output_of(&ctx, "other_logs_to", Signal::Logs),
+            observes: arguments.observes(),
         };
         Ok(Self {
             ctx,

@@ -23,10 +23,11 @@ pub(super) fn decide_traces(
     for entry in due {
         match entry.1.end {
             None => undecided.push(entry),
-            Some(SpanOutcome::Forwarded) => {}
-            Some(_) => {
+            Some(SpanOutcome::TooLarge) => {
                 decisions.push((entry.0, TraceDecision::new(false, DecisionReason::TooLarge)))
             }
+            // Late spans follow a cached decision.
+            Some(_) => {}
         }
     }
 

@@ -37,13 +37,16 @@ const NOT_SAMPLED: &str = "not_sampled";
 pub(super) struct LogOutputs {
     pub(super) sampled: Fanout,
     pub(super) other: Fanout,
+    /// Whether all logs go to `sampled`.
+    pub(super) observes: bool,
 }
 
 /// The part of a sampler that handles logs. It exists without `other_logs_to` too, for the logs that
 /// an earlier configuration has queued.
 pub(super) struct TraceLogs {
     ctx: ComponentContext,
-    other: Fanout,
+    /// The output for records without a trace ID.
+    untraced: Fanout,
     metrics: Arc<LogMetrics>,
     history: Arc<ReleaseHistory>,
     runtime: Arc<StatefulRuntime<LogFollower>>,
@@ -53,13 +56,17 @@ impl TraceLogs {
     pub(super) fn new(common: &SharedState, outputs: LogOutputs) -> Self {
         let ctx = &common.ctx;
         let history: Arc<ReleaseHistory> = ctx.reload_state();
-        let other = outputs.other.clone();
+        let untraced = if outputs.observes {
+            outputs.sampled.clone()
+        } else {
+            outputs.other.clone()
+        };
         let path = OutputPath::new(ctx, Arc::new(outputs.sampled.clone()));
         let follower = LogFollower::new(common, outputs, history.clone());
         let runtime = StatefulRuntime::new(ctx, follower, common.backlog.clone(), path);
         Self {
             ctx: ctx.clone(),
-            other,
+            untraced,
             metrics: common.log_metrics.clone(),
             history,
             runtime: Arc::new(runtime),
@@ -106,12 +113,12 @@ impl TraceLogs {
     async fn forward_untraced(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let items = batch.items();
         let mut staged = StagedWrites::nothing();
-        if self.other.is_empty_for(&batch.context) {
+        if self.untraced.is_empty_for(&batch.context) {
             let (id, tenant) = (self.ctx.id(), &batch.context.tenant);
             let effects = &mut staged.effects;
             effects.dropped(id, Signal::Logs, tenant, NOT_SAMPLED, items);
         } else {
-            staged = self.other.consume(batch).await?;
+            staged = self.untraced.consume(batch).await?;
         }
         staged.effects.add(&self.metrics.no_trace_id, items);
         Ok(staged)

@@ -9,7 +9,7 @@ use support::component_metrics::{counter, gauge};
 
 use super::{
     policies::PolicyResult,
-    traces::{DecisionReason, TraceDecision},
+    traces::{DecisionReason, SpanOutcome, TraceDecision},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -39,6 +39,8 @@ pub(super) struct SamplingMetrics {
     decisions: [Counter; PolicyResult::ALL.len()],
     /// Indexed by policy and result.
     policy_results: Vec<[Counter; PolicyResult::ALL.len()]>,
+    /// The outcomes that a decision can have, each with its spans.
+    spans: Vec<(SpanOutcome, Counter)>,
 }
 
 /// The metrics of logs. The default ones are not exposed.
@@ -96,7 +98,11 @@ impl PolicyResult {
 }
 
 impl SamplingMetrics {
-    pub(super) fn new<'a>(ctx: &ComponentContext, policies: impl Iterator<Item = &'a str>) -> Self {
+    pub(super) fn new<'a>(
+        ctx: &ComponentContext,
+        policies: impl Iterator<Item = &'a str>,
+        drop_reasons: &[String],
+    ) -> Self {
         let metrics = ctx.services().metrics();
         let decisions: Family<DecisionLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
@@ -105,6 +111,10 @@ impl SamplingMetrics {
         let policy_results: Family<PolicyLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_count_traces_sampled",
             "Number of traces evaluated by sampling policies, by policy and decision",
+        );
+        let spans: Family<[(&str, String); 2], Counter> = metrics.family(
+            "corten_tail_sampling_spans",
+            "Number of spans by the decision for their trace; observe mode also forwards those that are not sampled",
         );
 
         let component_id = || ctx.id().to_string();
@@ -129,8 +139,24 @@ impl SamplingMetrics {
                 policy_results.get_or_create(&labels).clone()
             })
         };
+        let span_counter = |(outcome, decision): (SpanOutcome, &str)| {
+            let labels = [
+                ("component_id", component_id()),
+                ("decision", decision.to_owned()),
+            ];
+            (outcome, spans.get_or_create(&labels).clone())
+        };
+        let mut outcomes = vec![
+            (SpanOutcome::Forwarded, "sampled"),
+            (SpanOutcome::NotSampled, "not_sampled"),
+            (SpanOutcome::TooLarge, "trace_too_large"),
+        ];
+        for (index, reason) in drop_reasons.iter().enumerate() {
+            outcomes.push((SpanOutcome::Dropped(index), reason.as_str()));
+        }
 
         Self {
+            spans: outcomes.into_iter().map(span_counter).collect(),
             open: gauge(
                 ctx,
                 "otelcol_processor_tail_sampling_sampling_traces_on_memory",
@@ -158,6 +184,13 @@ impl SamplingMetrics {
             _ => PolicyResult::NotSampled,
         };
         self.decisions[result as usize].inc();
+    }
+
+    /// Ignores outcomes that are not decisions, such as a handoff.
+    pub(super) fn record_spans(&self, outcome: SpanOutcome, spans: u64) {
+        if let Some((_, counter)) = self.spans.iter().find(|(known, _)| *known == outcome) {
+            counter.inc_by(spans);
+        }
     }
 
     pub(super) fn record_policy_results(&self, result_counts: &[[u64; PolicyResult::ALL.len()]]) {

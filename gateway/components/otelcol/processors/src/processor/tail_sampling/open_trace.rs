@@ -14,7 +14,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct OpenTrace {
     pub(super) summary: TraceSummary,
-    /// Set if the spans are late ones of a sampled trace, or the trace is too large.
+    /// Set if the spans are late ones of a decided trace, or the trace is too large.
     decision: Option<Box<TraceDecision>>,
     /// When its first span arrived, in Unix nanoseconds.
     arrival: u64,
@@ -33,7 +33,7 @@ struct EarlierPieces(SmallVec<[(u32, u32); 1]>);
 impl OpenTrace {
     pub(super) fn new(
         conditions: &PolicyConditions,
-        sampled: Option<TraceDecision>,
+        decision: Option<TraceDecision>,
         arrival: Duration,
         due: u32,
     ) -> Self {
@@ -42,7 +42,7 @@ impl OpenTrace {
                 met_conditions: conditions.none(),
                 ..TraceSummary::default()
             },
-            decision: sampled.map(Box::new),
+            decision: decision.map(Box::new),
             arrival: arrival.as_nanos() as u64,
             due,
             scope: 0,
@@ -75,8 +75,10 @@ impl OpenTrace {
         let end = self.decision.as_ref().map(|decision| {
             if decision.is_sampled {
                 SpanOutcome::Forwarded
-            } else {
+            } else if decision.reason == DecisionReason::TooLarge {
                 SpanOutcome::TooLarge
+            } else {
+                SpanOutcome::NotSampled
             }
         });
         Box::new(PendingTrace {
@@ -100,13 +102,14 @@ impl OpenTrace {
         self.decision.is_none()
     }
 
-    /// The adaptive key under which the spans count, if they are late.
-    pub(super) fn late_key(&self) -> Option<NonZeroU64> {
-        self.decision.as_ref()?.late_key
+    /// The adaptive key under which the spans count, if they are late, and whether they are sampled.
+    pub(super) fn late_key(&self) -> Option<(NonZeroU64, bool)> {
+        let decision = self.decision.as_ref()?;
+        Some((decision.late_key?, decision.is_sampled))
     }
 
-    /// Makes the spans late ones of a sampled trace.
-    pub(super) fn mark_sampled(&mut self, decision: TraceDecision) {
+    /// Makes the spans late ones of a decided trace.
+    pub(super) fn mark_decided(&mut self, decision: TraceDecision) {
         self.decision = Some(Box::new(decision));
     }
 

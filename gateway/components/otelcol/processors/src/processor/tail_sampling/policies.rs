@@ -273,6 +273,13 @@ impl SamplingPolicies {
         self.list.iter().map(|named| &*named.name)
     }
 
+    /// The names of the `drop` policies, by index.
+    pub(super) fn drop_names(&self) -> impl Iterator<Item = &str> {
+        let is_drop = |named: &&NamedPolicy| matches!(named.policy, SamplingPolicy::Drop(_));
+        let drops = self.list.iter().take_while(is_drop);
+        drops.map(|named| &*named.name)
+    }
+
     /// Returns and resets each policy's result counts.
     pub(super) fn take_result_counts(&mut self) -> Vec<[u64; PolicyResult::ALL.len()]> {
         let take = |named: &mut NamedPolicy| std::mem::take(&mut named.result_counts);

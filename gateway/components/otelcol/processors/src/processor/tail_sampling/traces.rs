@@ -58,6 +58,8 @@ const DEFERRED: u32 = u32::MAX;
 pub(super) struct DecisionSettings {
     pub(super) conditions: PolicyConditions,
     pub(super) records_probability: bool,
+    /// Whether all spans are forwarded unchanged, whatever the decision.
+    pub(super) observes: bool,
     /// Time from the first span to the decision.
     pub(super) wait: Duration,
     /// Time from the root span to the decision, if that is sooner.
@@ -185,6 +187,14 @@ impl TraceDecision {
             reason,
             threshold: ThresholdUpdate::Unchanged,
             late_key: None,
+        }
+    }
+
+    /// For the late spans of a trace that is not sampled. They count as such for any reason.
+    fn for_unsampled_late_spans(late_key: Option<NonZeroU64>) -> Self {
+        Self {
+            late_key,
+            ..Self::new(false, DecisionReason::Unknown)
         }
     }
 }
@@ -467,6 +477,14 @@ impl TraceTable {
         if arrival.may_precede(decision.second) && !is_final && !was_evaluated {
             return SpanHandling::TrackRemainder;
         }
+        if self.rules.observes {
+            // They leave with the next round, like the late spans of a sampled trace.
+            let decision = TraceDecision::for_unsampled_late_spans(late_key);
+            let trace = OpenTrace::new(&self.rules.conditions, Some(decision), arrival.time, 0);
+            self.open.insert(*id, Box::new(trace));
+            self.due.entry(0).or_default().push(*id);
+            return SpanHandling::Track;
+        }
         if let Some(key) = late_key {
             *self.late_spans.entry((key, false)).or_default() += 1;
         }
@@ -504,7 +522,7 @@ impl TraceTable {
             trace.summary.bytes += wrapper_bytes as u64;
         }
         if let Some(key) = trace.late_key() {
-            *self.late_spans.entry((key, true)).or_default() += 1;
+            *self.late_spans.entry(key).or_default() += 1;
         }
         trace.add_span(record, span, times);
         rules
@@ -704,8 +722,12 @@ impl TraceTable {
             let Some(trace) = self.open.get_mut(&id).filter(|trace| trace.is_undecided()) else {
                 continue;
             };
-            if decision.is_sampled {
-                trace.mark_sampled(decision);
+            if decision.is_sampled || (self.rules.observes && decision.reason.is_final()) {
+                trace.mark_decided(if decision.is_sampled {
+                    decision
+                } else {
+                    TraceDecision::for_unsampled_late_spans(None)
+                });
                 trace.due = 0;
                 self.due.entry(0).or_default().push(id);
             } else if decision.reason.is_final() {

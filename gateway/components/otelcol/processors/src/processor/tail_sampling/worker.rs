@@ -3,6 +3,9 @@
 //!
 //! The spans of decided or moving traces are sent by a *job* in a separate task, so that the worker
 //! keeps reading. Only one job runs at a time, because the journal relies on the order of rounds.
+//!
+//! Observe mode makes the same decisions at the same times, and only carries them out differently.
+//! The mode is therefore stored nowhere, and no other node needs to know it.
 
 mod budget;
 mod handoff;
@@ -90,7 +93,7 @@ pub(super) struct SharedState {
     /// Shared by all tenants, so that rate limits apply to the whole component.
     pub(super) policies: Mutex<SamplingPolicies>,
     pub(super) budgets: TenantBudgets,
-    /// The ledger reason for each policy, by index.
+    /// The ledger reason for each `drop` policy, by index.
     pub(super) drop_reasons: Vec<String>,
     pub(super) meters: SamplingMetrics,
     /// Undecided traces of all tenants.
@@ -360,7 +363,7 @@ impl SamplingWorker {
         // The nodes that had the logs remember them for a shorter time.
         match decision.as_mut().filter(|_| self.common.accepts_logs) {
             Some(SamplingDecision::Kept(text)) => text.push_str("; its logs go to output.logs"),
-            Some(SamplingDecision::Dropped(text)) => {
+            Some(SamplingDecision::Dropped(text)) if !self.common.rules.observes => {
                 text.push_str("; its logs go to other_logs_to")
             }
             _ => {}
@@ -434,9 +437,18 @@ impl SamplingWorker {
         self.traces.remember_round(&decisions, covered, second);
         sampled_ids.extend(self.remember_sampled(&decisions, second));
         page.extend(decisions);
+        let observes = self.common.rules.observes;
+        if observes {
+            // A restart or an adoption discards the spans that a stored decision does not sample.
+            page.retain(|(_, decision)| decision.is_sampled);
+        }
         let mut selection = SpanSelection::new(&self.traces, false);
         for (id, trace) in &due {
-            if trace.end == Some(SpanOutcome::Forwarded) {
+            if observes {
+                for (number, _) in &trace.pieces {
+                    selection.add_piece(&self.traces, *id, *number, 0);
+                }
+            } else if trace.end == Some(SpanOutcome::Forwarded) {
                 selection.add(&self.traces, *id, trace, 0);
             }
         }
@@ -525,14 +537,20 @@ impl SamplingWorker {
 
             // A trace that was handed off is undecided.
             let end = trace.end.unwrap_or(SpanOutcome::Forwarded);
+            let is_unsampled = end != SpanOutcome::Forwarded;
             for &(number, spans) in &trace.pieces {
                 let Some(position) = self.traces.record(number).map(|it| it.source.position) else {
                     continue;
                 };
-                if end != SpanOutcome::Forwarded {
+                if is_unsampled && !self.common.rules.observes {
                     self.finish_spans(number, spans, end);
                 } else if !job.failures.is_unsent(to, position) {
-                    sent.extend((is_handoff || is_interrupted).then_some((position, id)));
+                    // A page implies only that the sampled spans of a complete round have left.
+                    let needs_record = is_handoff || is_interrupted || is_unsampled;
+                    sent.extend(needs_record.then_some((position, id)));
+                    if !is_handoff {
+                        self.common.meters.record_spans(end, spans.into());
+                    }
                     self.finish_sent(number, position, spans, &mut job.failures);
                 }
             }
@@ -595,6 +613,10 @@ impl SamplingWorker {
 
     /// Acknowledges a record. Its spans are delivered, except for those in `lost`.
     fn acknowledge(&mut self, position: wal::Position, lost: &[(SpanOutcome, u64)]) {
+        // Dropped spans count only now, because a reload drops those of a pending record again.
+        for &(end, spans) in lost {
+            self.common.meters.record_spans(end, spans);
+        }
         let dropped = lost
             .iter()
             .map(|(end, spans)| (self.common.reason(*end), *spans));
@@ -684,26 +706,35 @@ impl SharedState {
             let name = policies.names().nth(number.into());
             name.unwrap_or_default().to_owned()
         };
-        match (is_sampled, reason) {
+        let cause = match (is_sampled, reason) {
             (true, DecisionReason::Policy(number)) => {
-                SamplingDecision::Kept(format!("sampled it by the policy {}", name(number)))
+                let text = format!("sampled it by the policy {}", name(number));
+                return SamplingDecision::Kept(text);
             }
-            (true, _) => SamplingDecision::Kept("sampled it".to_owned()),
-            (false, DecisionReason::Policy(number)) => {
-                SamplingDecision::Dropped(format!("dropped it by the policy {}", name(number)))
-            }
-            (false, DecisionReason::TooLarge) => SamplingDecision::Dropped(
-                "did not sample it: it is larger than maximum_trace_size_bytes".to_owned(),
-            ),
-            (false, DecisionReason::NoPolicy) => {
-                SamplingDecision::Dropped("did not sample it: no policy matched".to_owned())
-            }
-            (false, DecisionReason::OverBudget) => SamplingDecision::Dropped(
-                "did not sample it: its key exceeds its share of the adaptive budget".to_owned(),
-            ),
+            (true, _) => return SamplingDecision::Kept("sampled it".to_owned()),
+            // It is from the journal, where only enforce mode stores such decisions.
             (false, DecisionReason::Unknown) => {
-                SamplingDecision::Dropped("did not sample it".to_owned())
+                return SamplingDecision::Dropped("did not sample it".to_owned());
             }
+            (false, DecisionReason::Policy(number)) => format!("by the policy {}", name(number)),
+            (false, DecisionReason::TooLarge) => {
+                "it is larger than maximum_trace_size_bytes".to_owned()
+            }
+            (false, DecisionReason::NoPolicy) => "no policy matched".to_owned(),
+            (false, DecisionReason::OverBudget) => {
+                "its key exceeds its share of the adaptive budget".to_owned()
+            }
+        };
+        let observed = "forwarded it in observe mode, but would";
+        match (self.rules.observes, reason) {
+            (true, DecisionReason::Policy(_)) => {
+                SamplingDecision::Kept(format!("{observed} drop it {cause}"))
+            }
+            (true, _) => SamplingDecision::Kept(format!("{observed} not sample it: {cause}")),
+            (false, DecisionReason::Policy(_)) => {
+                SamplingDecision::Dropped(format!("dropped it {cause}"))
+            }
+            (false, _) => SamplingDecision::Dropped(format!("did not sample it: {cause}")),
         }
     }
 

@@ -148,7 +148,7 @@ impl<'a> LogRelease<'a> {
     pub(super) fn add(&mut self, mut request: DueRequest) {
         let (mut sampled, mut others) = (0, 0);
         for run in &mut request.runs {
-            if run.verdict == TraceVerdict::Sampled {
+            if run.verdict == TraceVerdict::Sampled || self.outputs.observes {
                 sampled += u64::from(run.lines);
             } else {
                 others += u64::from(run.lines);

@@ -261,13 +261,17 @@ impl LogFollower {
         key: &QueueKey,
     ) -> Checkpoint {
         let (mut sampled, mut not_sampled, mut undecided) = (0, 0, 0);
-        for run in &release.runs {
+        for run in &mut release.runs {
             let count = match run.verdict {
                 TraceVerdict::Sampled => &mut sampled,
                 TraceVerdict::NotSampled => &mut not_sampled,
                 TraceVerdict::Unconfirmed | TraceVerdict::Open => &mut undecided,
             };
             *count += u64::from(run.lines);
+            if self.outputs.observes {
+                // The history reports the output that the records took.
+                run.verdict = TraceVerdict::Sampled;
+            }
         }
         if undecided > 0 {
             let (tenant, wait) = (&key.tenant, self.wait * 2);

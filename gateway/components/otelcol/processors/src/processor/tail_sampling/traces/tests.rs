@@ -52,6 +52,7 @@ fn request(traces: &[i64]) -> Vec<u8> {
 const RULES: DecisionSettings = DecisionSettings {
     conditions: PolicyConditions::new(),
     records_probability: false,
+    observes: false,
     wait: Duration::from_secs(30),
     wait_after_root: None,
     bytes_max: None,

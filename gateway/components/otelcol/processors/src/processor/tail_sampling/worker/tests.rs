@@ -2,6 +2,7 @@
 
 mod cluster;
 mod logs;
+mod observe;
 mod stop;
 
 use std::{

@@ -13,6 +13,7 @@ use ring::{Cluster, EncryptedUdp, Key, KeyRing};
 
 use super::{
     logs::{FOLLOWS, NO_CACHE},
+    observe::OBSERVE,
     *,
 };
 
@@ -482,4 +483,33 @@ fn copy_directory(from: &Path, to: &Path) {
             fs::copy(entry.path(), target).unwrap();
         }
     }
+}
+
+#[tokio::test]
+async fn mode_of_the_owner_applies_and_each_span_is_counted_once() {
+    let network = Arc::new(Network::default());
+    let wals = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let enforcing = network.start(1, &wals[0], "").await;
+    let observing = network.start(2, &wals[1], OBSERVE).await;
+    network.until_shared().await;
+
+    let traces = Vec::from_iter(1..=40);
+    enforcing.send_as("", &traces).await;
+    observing.send_as("", &traces).await;
+    let counts = || [&enforcing, &observing].map(|node| node.decided_spans("not_sampled"));
+    until("all are decided", || {
+        counts().iter().sum::<u64>() == 80 && is_drained(&enforcing) && is_drained(&observing)
+    })
+    .await;
+
+    let [dropped, observed] = counts();
+    assert!(dropped > 0 && observed > 0);
+    assert_eq!(enforcing.queue().unwrap().dropped["not_sampled"], dropped);
+    assert_eq!(enforcing.forwarded(), []);
+    assert_eq!(forwarded_spans(&observing), observed);
+    assert!(observing.forwarded().iter().all(|(_, spans)| *spans == 2));
+    let reasons = observing.queue().unwrap().dropped;
+    assert_eq!(Vec::from_iter(reasons.keys()), ["handed_off"]);
+    enforcing.end(true).await;
+    observing.end(true).await;
 }

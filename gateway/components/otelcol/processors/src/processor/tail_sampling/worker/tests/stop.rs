@@ -3,7 +3,7 @@
 use super::*;
 
 /// Starts the drain, and waits until it would end.
-async fn drain(fixture: &Fixture) {
+pub(super) async fn drain(fixture: &Fixture) {
     let shutdown = fixture.services.shutdown();
     shutdown.begin_drain();
     for _ in 0..5000 {
