@@ -35,6 +35,7 @@ mod record;
 mod record_compression;
 pub mod search;
 mod sender;
+mod sent_usage;
 mod settings;
 mod tenant_header;
 #[cfg(test)]

@@ -208,6 +208,7 @@ impl Services {
     pub fn open(&self, wal: wal::Wal) {
         storage::register_metrics(&wal, &self.metrics);
         self.shared.ledger.follow(wal.clone());
+        self.shared.tenants.follow(wal.clone());
         limit_stored_dead_letters(&wal);
         let revisions = wal.queue_names(crate::batch::is_revisions_name);
         for queue in revisions.iter().filter_map(|name| wal.find_queue(name)) {

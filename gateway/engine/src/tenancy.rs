@@ -20,15 +20,18 @@ mod rate;
 mod recent_usage;
 mod refusal_sampler;
 mod registry;
+mod sent;
 mod series;
 mod series_keys;
 mod series_moves;
 mod series_set;
+mod series_sketch;
 mod series_transfer;
 pub mod state_file;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod usage_counters;
 mod usage_file;
 mod usage_handoff;
 
@@ -40,6 +43,8 @@ pub use policy::TenantPolicy;
 pub use principal::{CredentialVerifier, Principal};
 pub use recent_usage::TenantRates;
 pub use registry::{RateCharge, TenantRegistry};
+pub use sent::{REMOVED_DESTINATIONS, TenantSeries};
 pub(crate) use series::StateAccounts;
 pub use series_keys::SeriesIdentity;
-pub use usage::{SignalUsage, TenantUsage};
+pub use series_sketch::{SeriesSketch, estimate_cardinality};
+pub use usage::{DestinationUsage, SignalUsage, TenantUsage, UsageBySignal};

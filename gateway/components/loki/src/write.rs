@@ -200,7 +200,8 @@ fn fallback_tenant<'a>(context: &'a BatchContext, tenant_id: &'a Tenant) -> &'a 
 
 /// The requests for a batch, by tenant, and the streams that cannot be sent.
 struct EncodedBatch {
-    requests: Vec<(Tenant, bytes::Bytes, u64)>,
+    /// Each body with the number of its entries, and the size of their lines and metadata.
+    requests: Vec<(Tenant, bytes::Bytes, u64, u64)>,
     amounts: Vec<TenantAmount>,
     rejected: Vec<RejectedStream>,
 }
@@ -232,12 +233,15 @@ impl EndpointSender {
         encoded: &EncodedBatch,
         staged: &mut StagedWrites,
     ) -> Result<(), Refusal> {
-        for (tenant, body, items) in &encoded.requests {
+        for (tenant, body, items, line_bytes) in &encoded.requests {
             let key = QueueKey {
                 signal: Signal::Logs,
                 tenant: tenant.clone(),
             };
-            staged.merge(self.sender.stage_body(key, body.clone(), *items).await?);
+            let writes = self
+                .sender
+                .stage_lines(key, body.clone(), *items, *line_bytes);
+            staged.merge(writes.await?);
         }
 
         for rejected in &encoded.rejected {

@@ -3,25 +3,30 @@
 
 use std::sync::Arc;
 
+use super::sent_usage::SentUsageMeter;
 use crate::{
-    batch::{Signal, Tenant},
+    batch::{OtlpFrame, Signal, Tenant},
     graph::ComponentContext,
     ledger::ItemOutcome,
     services::Services,
 };
 
-/// Counts the items that a destination delivers while the client waits.
-#[derive(Clone, Debug)]
+/// Counts the items of a request that a destination delivers while the client waits.
+#[derive(Debug)]
 pub(super) struct DeliveryCounter {
     component: Arc<str>,
     services: Services,
+    usage: SentUsageMeter,
+    frame: OtlpFrame,
 }
 
 impl DeliveryCounter {
-    pub(super) fn new(ctx: &ComponentContext) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, usage: SentUsageMeter, frame: OtlpFrame) -> Self {
         Self {
             component: ctx.id().clone(),
             services: ctx.services().clone(),
+            usage,
+            frame,
         }
     }
 
@@ -45,5 +50,7 @@ impl DeliveryCounter {
         count(ItemOutcome::Accepted, items);
         count(ItemOutcome::Delivered, items - dropped);
         count(ItemOutcome::Dropped(reason), dropped);
+        self.usage
+            .count_request(&self.frame, items, items - dropped);
     }
 }

@@ -30,6 +30,7 @@ use super::{
     blocked_queues::BlockedQueues,
     order::RecordOrder,
     pair::QueueSlot,
+    sent_usage::SentUsageMeter,
     settings::{QueueSettings, RetryPolicy},
 };
 use crate::{batch::QueueKey, graph::ComponentContext, ledger::PausedQueues};
@@ -44,6 +45,7 @@ pub(crate) struct QueueConsumer {
     /// `None` if the queue never waits for another.
     pub(super) order: Option<RecordOrder>,
     pub(super) sender: RequestSender,
+    pub(super) usage: SentUsageMeter,
     pub(super) settings: QueueSettings,
     pub(super) retry: RetryPolicy,
     pub(super) blocked_queues: Arc<BlockedQueues>,

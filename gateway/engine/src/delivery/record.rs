@@ -69,6 +69,9 @@ pub(super) struct RecordAttributes {
     /// See [`BatchContext::source_batch_items`].
     #[prost(uint32, tag = "21")]
     source_batch_items: u32,
+    /// See [`StoredRecord::line_bytes`].
+    #[prost(uint64, tag = "22")]
+    line_bytes: u64,
     /// See [`StoredRecord::is_compressed_for_wal`].
     #[prost(bool, tag = "30")]
     is_compressed_for_wal: bool,
@@ -134,6 +137,8 @@ pub(crate) struct StoredRecord {
     /// Whether it has streams that Loki has named as over their rate limit.
     pub(super) is_throttled: bool,
     pub(super) stored_before: u64,
+    /// The size of the lines and structured metadata in a Loki request, or 0 if it is unknown.
+    pub(super) line_bytes: u64,
     pub(super) stamp: OrderStamp,
     log_origin: bytes::Bytes,
 }
@@ -189,6 +194,7 @@ impl RecordAttributes {
             barrier: 0,
             stamp: None,
             source_batch_items: 0,
+            line_bytes: 0,
             is_compressed_for_wal: false,
             log_origin: bytes::Bytes::new(),
         }
@@ -236,6 +242,17 @@ pub(super) fn set_headers(record: &mut wal::Record, headers: &RequestMetadata) {
         value: value.into(),
     }));
     *record = with_attributes(record, &attributes);
+}
+
+/// Stores [`StoredRecord::line_bytes`], so that delivery need not read the lines to count them.
+pub(super) fn set_line_bytes(record: &mut wal::Record, line_bytes: u64) {
+    let field = RecordAttributes {
+        line_bytes,
+        ..RecordAttributes::default()
+    };
+    record.attributes = [&record.attributes[..], &field.encode_to_vec()[..]]
+        .concat()
+        .into();
 }
 
 /// Replaces the body of a record with one that is not empty.
@@ -352,6 +369,7 @@ pub(super) fn stored(
         is_passable: attributes.is_passable,
         is_throttled: attributes.is_throttled,
         stored_before: attributes.stored_before,
+        line_bytes: attributes.line_bytes,
         stamp: attributes.stamp.unwrap_or_default(),
         log_origin: attributes.log_origin,
     })

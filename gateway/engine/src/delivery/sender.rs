@@ -47,6 +47,7 @@ use super::{
     permits::QueuePermits,
     record,
     record_compression::compress_records,
+    sent_usage::SentUsageMeter,
     tenant_header,
 };
 use crate::{
@@ -189,11 +190,28 @@ impl QueueSender {
         .0
     }
 
+    /// The destinations of a load balancer come and go, and are named after their servers.
+    fn is_balanced(&self) -> bool {
+        matches!(&self.name, QueueName::Known(name) if name != self.ctx.id())
+    }
+
+    fn usage_meter(&self, key: QueueKey) -> SentUsageMeter {
+        SentUsageMeter {
+            tenants: self.ctx.services().tenants().clone(),
+            destination: if self.is_balanced() {
+                self.ctx.id().clone()
+            } else {
+                self.name()
+            },
+            format: PayloadFormat::for_signal(self.family, key.signal),
+            key,
+        }
+    }
+
     fn register_address(&self) {
         let mut name = self.name();
         let mut address = self.destination.address();
-        // The destinations of a load balancer come and go, and are named after their servers.
-        if matches!(self.name, QueueName::Known(_)) && name != *self.ctx.id() {
+        if self.is_balanced() {
             name = format!("{}#", self.ctx.id()).into();
             address.urls.clear();
         }
@@ -301,6 +319,7 @@ impl QueueSender {
             ctx: self.ctx.clone(),
             queue,
             slot,
+            usage: self.usage_meter(sender.key.clone()),
             sender,
             settings: settings.clone(),
             retry: self.settings.retry.clone(),
@@ -509,27 +528,40 @@ impl QueueSender {
         Ok(staged)
     }
 
-    /// Stages an uncompressed request body.
-    ///
-    /// # Errors
-    /// If the queue cannot be opened, or the limit on queues has been reached.
-    #[boxed]
-    pub async fn stage_body(
+    /// Stages an uncompressed request body of any family.
+    #[cfg(test)]
+    pub(super) async fn stage_body(
         &self,
         key: QueueKey,
         body: Bytes,
         items: u64,
     ) -> Result<StagedWrites, Refusal> {
+        self.stage_lines(key, body, items, 0).await
+    }
+
+    /// Stages an uncompressed Loki request, whose lines and structured metadata have `line_bytes`.
+    ///
+    /// # Errors
+    /// If the queue cannot be opened, or the limit on queues has been reached.
+    #[boxed]
+    pub async fn stage_lines(
+        &self,
+        key: QueueKey,
+        body: Bytes,
+        items: u64,
+        line_bytes: u64,
+    ) -> Result<StagedWrites, Refusal> {
         let metadata = RequestMetadata::default();
         let context = batch::BatchContext::default();
-        let record = record::encode(&plain_frame(body), items, &metadata, &context);
+        let mut record = record::encode(&plain_frame(body), items, &metadata, &context);
+        record::set_line_bytes(&mut record, line_bytes);
         self.stage_record(key, record, false).await
     }
 
     /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
-    /// As [`QueueSender::stage_body`].
+    /// As [`QueueSender::stage_lines`].
     #[boxed]
     pub async fn stage_alone(
         &self,
@@ -601,6 +633,11 @@ impl QueueSender {
         let tenant = batch.context.tenant.clone();
         let signal = batch.signal();
         let items = batch.items();
+        let usage = self.usage_meter(QueueKey {
+            signal,
+            tenant: tenant.clone(),
+        });
+        let counter = DeliveryCounter::new(&self.ctx, usage, frame.clone());
         let request = ExportRequest {
             signal,
             frame,
@@ -624,18 +661,16 @@ impl QueueSender {
                 .trace_tracker()
                 .record_outcome(self.ctx.id(), &batch, &[]);
         }
-        self.respond(verdict, signal, items, &tenant)
+        Self::respond(&counter, verdict, signal, items, &tenant)
     }
 
     fn respond(
-        &self,
+        counter: &DeliveryCounter,
         verdict: DeliveryVerdict,
         signal: Signal,
         items: u64,
         tenant: &Tenant,
     ) -> Result<StagedWrites, Refusal> {
-        let counter = DeliveryCounter::new(&self.ctx);
-
         match verdict {
             DeliveryVerdict::Delivered => {
                 counter.delivered(signal, tenant, items);
@@ -657,7 +692,7 @@ impl QueueSender {
             }
             DeliveryVerdict::Itemized(outcomes) => {
                 let verdict = outcomes.into_summary();
-                self.respond(verdict, signal, items, tenant)
+                Self::respond(counter, verdict, signal, items, tenant)
             }
             DeliveryVerdict::Dropped {
                 items: dropped,
@@ -720,7 +755,7 @@ impl Consumer for QueueSender {
                 },
                 PayloadFamily::Prometheus => batch.payload.prometheus()?.frame(),
                 PayloadFamily::Loki | PayloadFamily::Pyroscope => {
-                    // Their exporters encode the requests and call `stage_body`.
+                    // Their exporters encode the requests and stage them themselves.
                     let message =
                         "log streams and profiles must be staged as encoded requests".to_owned();
                     return Err(Refusal::invalid("wrong_family", message));

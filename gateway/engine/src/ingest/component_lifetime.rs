@@ -158,20 +158,25 @@ impl Services {
         let running = self.running_names();
         emptied.retain(|(name, _)| self.removed_owner(name, &running).is_some());
         let mut destinations = HashSet::new();
+        let mut owners = Vec::new();
         for (name, leftovers) in emptied {
-            let wal = self.wal().clone();
+            let (wal, revisions) = (self.wal().clone(), revisions_name(&name));
             // Only a stateful component has this queue.
-            let _ = wal::spawn_blocking(move || wal.remove_queue(&revisions_name(&name))).await;
+            let _ = wal::spawn_blocking(move || wal.remove_queue(&revisions)).await;
             for counter in &leftovers.counters {
                 self.wal().remove_counter(counter, None);
             }
             destinations.extend(leftovers.destinations);
+            owners.push(name);
         }
         if !destinations.is_empty() {
             let services = self.clone();
             let release = move || {
                 services.queues().remove_addresses(&destinations);
                 services.ledger().release_components(&destinations);
+                // A load balancer's usage has its own ID, and its queues have its servers' names.
+                destinations.extend(owners);
+                services.tenants().release_destinations(&destinations);
             };
             // It is cancelled only when the runtime shuts down.
             let _ = wal::spawn_blocking(release).await;

@@ -320,6 +320,12 @@ impl Intake {
                     counts.extend(counter.map(|counter| (counter, accepted)));
                 }
                 counts.extend(self.drop_counts(&effects));
+                let usage = (self.counts_usage() && accepted > 0)
+                    .then(|| SignalUsage::share(bytes, items, accepted));
+                if let Some(usage) = usage {
+                    let increments = self.tenants().accepted_increments(&tenant, signal, usage);
+                    counts.extend(increments.into_iter().flatten());
+                }
 
                 let shares_buffer = own_buffer.is_some_and(|own_buffer| {
                     let mut payloads = staged.appends.iter().map(|(_, record)| &record.payload);
@@ -342,13 +348,7 @@ impl Intake {
                     }
                     Ok((result, wal::Committed::Appended)) => {
                         effects.apply();
-                        if self.counts_usage() && accepted > 0 {
-                            // Rejected items are assumed to be of average size.
-                            let bytes = bytes.saturating_mul(accepted) / items;
-                            let usage = SignalUsage {
-                                bytes,
-                                items: accepted,
-                            };
+                        if let Some(usage) = usage {
                             self.tenants().count_accepted(&tenant, signal, usage);
                         }
                         Ok(result)

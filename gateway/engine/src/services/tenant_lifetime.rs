@@ -12,7 +12,7 @@ use crate::{
     boxed,
 };
 
-/// How often usage is saved and labels are reassigned. A crash loses the usage of this period.
+/// How often usage is saved and labels are reassigned. A crash loses the refusals of this period.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sweeps become rarer as queues are added, which keeps their total cost constant.

@@ -112,7 +112,10 @@ impl TenantRegistry {
             SaveScope::Changed
         };
         self.evict();
-        self.save(storage, scope);
+        let cutoff = self.now() - IDLE_SECONDS;
+        if self.save(storage, scope) {
+            self.remove_counters(&self.states(), |counters| counters.last_used < cutoff);
+        }
     }
 
     /// Updates this node's share of each limit, and returns its demand.
@@ -138,6 +141,7 @@ impl TenantRegistry {
         let policy = self.0.policy.load_full();
         let now = self.now();
         let uptime = self.uptime_seconds();
+        let cutoff = policy.map(|it| now.saturating_sub(it.series_idle_timeout.as_secs()));
         let mut states = self.states();
         for (_, state) in &states {
             let mut state = state.lock();
@@ -148,9 +152,9 @@ impl TenantRegistry {
                 .as_ref()
                 .map_or(0, |limiter| limiter.series.count());
             state.usage.peak_series = state.usage.peak_series.max(series);
+            state.expire_sent_series(cutoff.unwrap_or(u64::MAX));
             state.limiter.take_if(|limiter| {
-                let Some(policy) = &policy else { return true };
-                let cutoff = now.saturating_sub(policy.series_idle_timeout.as_secs());
+                let Some(cutoff) = cutoff else { return true };
                 limiter.series.expire(cutoff);
                 limiter.streams.expire(cutoff);
                 is_idle && limiter.is_disposable()
@@ -165,7 +169,9 @@ impl TenantRegistry {
             let is_pinned = self.labels().has_label(tenant) || tenant.as_str() == OTHER;
             Reverse((is_pinned, state.usage.bytes()))
         });
-        for (tenant, state) in states.drain(TENANTS_KEPT - 1..) {
+        let smallest = states.split_off(TENANTS_KEPT - 1);
+        self.remove_counters(&smallest, |_| true);
+        for (tenant, state) in smallest {
             self.0.tenants.write().remove(&tenant);
             let evicted = std::mem::take(&mut state.lock().usage);
             self.update_usage(&Tenant::overflow(), |usage| usage.merge(&evicted));

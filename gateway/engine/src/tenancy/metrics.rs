@@ -8,7 +8,8 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{TenantRegistry, TenantUsage, registry::OTHER};
+use super::{DestinationUsage, REMOVED_DESTINATIONS, TenantRegistry, TenantUsage, registry::OTHER};
+use crate::batch::Signal;
 
 struct UsageMetric {
     name: &'static str,
@@ -75,6 +76,64 @@ const METRICS: [UsageMetric; 5] = [
     },
 ];
 
+/// A metric with the labels `tenant`, `component` and `signal`.
+struct SentMetric {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    sample: fn(&DestinationUsage, Signal) -> u64,
+}
+
+const SENT_METRICS: [SentMetric; 3] = [
+    SentMetric {
+        name: "corten_tenant_sent_bytes",
+        help: "Uncompressed size of a tenant's data that a destination accepted",
+        kind: MetricType::Counter,
+        sample: |sent, signal| sent.totals.get(signal).bytes,
+    },
+    SentMetric {
+        name: "corten_tenant_sent_items",
+        help: "Number of a tenant's items that a destination accepted",
+        kind: MetricType::Counter,
+        sample: |sent, signal| sent.totals.get(signal).items,
+    },
+    SentMetric {
+        name: "corten_tenant_sent_series",
+        help: "Estimated number of a tenant's active metric series that this node sent to a destination",
+        kind: MetricType::Gauge,
+        sample: |sent, signal| sent.series * u64::from(signal == Signal::Metrics),
+    },
+];
+
+fn encode_sent(
+    tenants: &BTreeMap<&str, TenantUsage>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
+    for metric in SENT_METRICS {
+        let mut family = encoder.encode_descriptor(metric.name, metric.help, None, metric.kind)?;
+        for (tenant, usage) in tenants {
+            // `increase()` would count the totals of a removed destination a second time.
+            let existing = usage.sent.iter();
+            for sent in existing.filter(|sent| &*sent.destination != REMOVED_DESTINATIONS) {
+                let samples = Signal::ALL.map(|signal| (signal, (metric.sample)(sent, signal)));
+                for (signal, count) in samples.into_iter().filter(|(_, count)| *count > 0) {
+                    let labels = [
+                        ("tenant", *tenant),
+                        ("component", &*sent.destination),
+                        ("signal", signal.as_str()),
+                    ];
+                    let sample = family.encode_family(&labels)?;
+                    match metric.kind {
+                        MetricType::Counter => ConstCounter::new(count).encode(sample)?,
+                        _ => ConstGauge::new(count as f64).encode(sample)?,
+                    }
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 fn named_counts(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
     let counts = counts.iter();
     counts.map(|(name, count)| (&**name, *count)).collect()
@@ -88,9 +147,15 @@ impl Collector for TenantRegistry {
         for (tenant, state) in &states {
             if self.labels().has_label(tenant) {
                 tenants.insert(tenant.as_str(), state.lock().snapshot());
-            } else if let Some(limiter) = &state.lock().limiter {
+                continue;
+            }
+            let state = state.lock();
+            if let Some(limiter) = &state.limiter {
                 other.active_series += limiter.series.count();
                 other.active_streams += limiter.streams.count();
+            }
+            for sent in state.usage.sent.iter().filter(|sent| sent.series > 0) {
+                other.destination_mut(&sent.destination).series += sent.series;
             }
         }
         tenants.insert(OTHER, other);
@@ -110,6 +175,6 @@ impl Collector for TenantRegistry {
                 }
             }
         }
-        Ok(())
+        encode_sent(&tenants, &mut encoder)
     }
 }

@@ -17,7 +17,8 @@ use super::{
     BudgetGossip, SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantRates, TenantUsage,
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
     recent_usage::RecentUsage, series::SeriesCapacity, series_keys, series_moves::SeriesMoves,
-    usage::increase_count, usage_handoff::InheritedUsage,
+    series_sketch::ExpiringSketch, usage::increase_count, usage_counters::UsageCounters,
+    usage_handoff::InheritedUsage,
 };
 use crate::batch::{Batch, Refusal, Signal, Tenant, TenantLabels, TenantWeights};
 
@@ -66,6 +67,8 @@ pub(super) struct RegistryState {
     pub(super) is_dirty: AtomicBool,
     /// Held while the usage file is written.
     pub(super) saving: Mutex<()>,
+    /// Absent during validation.
+    pub(super) wal: OnceLock<wal::Wal>,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +81,10 @@ pub(super) struct TenantState {
     pub(super) last_seen: u64,
     /// Whether `usage` has changed since the usage of all tenants was saved.
     pub(super) is_changed: bool,
+    /// The totals that have grown recently.
+    pub(super) counters: Vec<UsageCounters>,
+    /// The active series of each destination that has any.
+    pub(super) sent_series: Vec<(Arc<str>, ExpiringSketch)>,
 }
 
 /// A batch's charge against the rate limits of its tenant.
@@ -124,6 +131,7 @@ impl TenantRegistry {
             started: Instant::now(),
             is_dirty: AtomicBool::new(false),
             saving: Mutex::default(),
+            wal: OnceLock::new(),
         }))
     }
 
@@ -299,7 +307,7 @@ impl TenantRegistry {
     /// Counts data that is durable.
     pub fn count_accepted(&self, tenant: &Tenant, signal: Signal, accepted: SignalUsage) {
         self.count(tenant, accepted.bytes, (accepted.bytes, 0), |usage| {
-            usage.accept(signal, accepted)
+            usage.receive(signal, accepted)
         });
     }
 
@@ -400,7 +408,7 @@ impl TenantRegistry {
         self.update_state(tenant, |state| change(&mut state.usage));
     }
 
-    fn update_state(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantState)) {
+    pub(super) fn update_state(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantState)) {
         let state = self.state(tenant);
         let mut state = state.lock();
         change(&mut state);
@@ -426,7 +434,7 @@ impl TenantRegistry {
             .collect()
     }
 
-    fn state(&self, tenant: &Tenant) -> Arc<Mutex<TenantState>> {
+    pub(super) fn state(&self, tenant: &Tenant) -> Arc<Mutex<TenantState>> {
         let tenants = &self.0.tenants;
         if let Some(state) = tenants.read().get(tenant) {
             return state.clone();

@@ -18,6 +18,7 @@ use super::{
     series_keys::HashedLabels,
     series_moves::{PeerSeries, RingChange, SeriesMoves},
     series_set::{MovedSeries, SeriesPlacement, SeriesSet},
+    series_sketch::SeriesSketch,
 };
 use crate::batch::Tenant;
 
@@ -272,6 +273,15 @@ impl ActiveSeries {
         let replicas = self.replicas.iter().flat_map(|replicas| replicas.sets());
         let replicas = replicas.map(|(id, series)| (Some(id), series));
         replicas.chain([(None, &self.admitted)])
+    }
+
+    /// All series in memory. Those that have moved are still active, on another node.
+    pub(super) fn to_sketch(&self) -> SeriesSketch {
+        let mut sketch = SeriesSketch::default();
+        for set in self.sets().map(|(_, set)| set).chain([&self.observed]) {
+            set.iter().for_each(|series| sketch.insert(series.hash));
+        }
+        sketch
     }
 
     /// Adds series that another node has admitted.

@@ -1,12 +1,12 @@
 //! The usage counters of a tenant, in the form in which they are stored and served.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::AddAssign, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use crate::batch::Signal;
 
-/// The accepted data of one signal.
+/// An amount of data of one signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SignalUsage {
@@ -14,6 +14,79 @@ pub struct SignalUsage {
     pub bytes: u64,
     /// Log records, samples, spans or profiles.
     pub items: u64,
+}
+
+impl SignalUsage {
+    /// A `part` of `items` that together have `bytes`. Items are assumed to be of average size.
+    pub(crate) fn share(bytes: u64, items: u64, part: u64) -> Self {
+        Self {
+            bytes: bytes.saturating_mul(part) / items.max(1),
+            items: part,
+        }
+    }
+
+    fn is_zero(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl AddAssign for SignalUsage {
+    fn add_assign(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.items += other.items;
+    }
+}
+
+/// An amount of data of each signal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UsageBySignal {
+    #[serde(skip_serializing_if = "SignalUsage::is_zero")]
+    logs: SignalUsage,
+    #[serde(skip_serializing_if = "SignalUsage::is_zero")]
+    metrics: SignalUsage,
+    #[serde(skip_serializing_if = "SignalUsage::is_zero")]
+    profiles: SignalUsage,
+    #[serde(skip_serializing_if = "SignalUsage::is_zero")]
+    traces: SignalUsage,
+}
+
+impl UsageBySignal {
+    /// The amount of one signal.
+    pub fn get(mut self, signal: Signal) -> SignalUsage {
+        *self.get_mut(signal)
+    }
+
+    fn get_mut(&mut self, signal: Signal) -> &mut SignalUsage {
+        match signal {
+            Signal::Logs => &mut self.logs,
+            Signal::Metrics => &mut self.metrics,
+            Signal::Profiles => &mut self.profiles,
+            Signal::Traces => &mut self.traces,
+        }
+    }
+
+    pub(super) fn add(&mut self, signal: Signal, usage: SignalUsage) {
+        *self.get_mut(signal) += usage;
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        for signal in Signal::ALL {
+            self.add(signal, other.get(signal));
+        }
+    }
+}
+
+/// The data of one tenant that one destination has accepted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DestinationUsage {
+    /// The component ID, followed by `#NAME` if it has several endpoints.
+    pub destination: Arc<str>,
+    /// The items and their uncompressed size.
+    pub totals: UsageBySignal,
+    /// The estimated number of metric series that are active now.
+    pub series: u64,
 }
 
 /// The usage of one tenant since the storage directory was created.
@@ -36,10 +109,15 @@ pub struct TenantUsage {
     pub active_series: u64,
     /// The log streams that are active now.
     pub active_streams: u64,
-    /// The highest number of active series so far.
+    /// The highest number of series that were active at once.
     pub peak_series: u64,
     /// The label with the most new values, if the tenant is near its limit on series or streams.
     pub growing_label: Option<String>,
+    /// The accepted data that `sent` can be compared with. It omits what 0.3.0 has accepted, because
+    /// that version does not count sent data.
+    pub received: UsageBySignal,
+    /// The data that each destination has accepted, sorted by its name.
+    pub sent: Vec<DestinationUsage>,
 }
 
 impl TenantUsage {
@@ -63,6 +141,12 @@ impl TenantUsage {
         for (signal, usage) in other.by_signal() {
             self.accept(signal, usage);
         }
+        self.received.merge(&other.received);
+        for sent in &other.sent {
+            let own = self.destination_mut(&sent.destination);
+            own.totals.merge(&sent.totals);
+            own.series += sent.series;
+        }
         for (reason, items) in &other.refused {
             increase_count(&mut self.refused, reason, *items);
         }
@@ -71,21 +155,74 @@ impl TenantUsage {
         }
         self.active_series += other.active_series;
         self.active_streams += other.active_streams;
-        self.peak_series += other.peak_series;
+        // Peaks are from different moments, and can contain the same series.
+        self.peak_series = self.peak_series.max(other.peak_series);
         if self.growing_label.is_none() {
             self.growing_label.clone_from(&other.growing_label);
         }
     }
 
-    pub(super) fn accept(&mut self, signal: Signal, usage: SignalUsage) {
+    /// An upper estimate of the length of the serialised form, including the tenant's name.
+    pub fn encoded_bytes(&self) -> usize {
+        let sent = self.sent.iter().map(|sent| sent.destination.len() + 400);
+        1500 + sent.sum::<usize>()
+    }
+
+    /// Omits the numbers that only describe the present, which a later run or another node counts
+    /// again.
+    pub(super) fn into_totals(mut self) -> Self {
+        self.sent.iter_mut().for_each(|sent| sent.series = 0);
+        Self {
+            active_series: 0,
+            active_streams: 0,
+            growing_label: None,
+            ..self
+        }
+    }
+
+    pub(super) fn accepted(&self) -> UsageBySignal {
+        UsageBySignal {
+            logs: self.logs,
+            metrics: self.metrics,
+            profiles: self.profiles,
+            traces: self.traces,
+        }
+    }
+
+    pub(super) fn sent_to(&mut self, destination: &Arc<str>) -> &mut UsageBySignal {
+        &mut self.destination_mut(destination).totals
+    }
+
+    pub(super) fn destination_mut(&mut self, destination: &Arc<str>) -> &mut DestinationUsage {
+        let found = self
+            .sent
+            .binary_search_by(|sent| sent.destination.cmp(destination));
+        let index = found.unwrap_or_else(|index| {
+            let new = DestinationUsage {
+                destination: destination.clone(),
+                ..DestinationUsage::default()
+            };
+            self.sent.reserve_exact(1);
+            self.sent.insert(index, new);
+            index
+        });
+        &mut self.sent[index]
+    }
+
+    /// Counts newly accepted data.
+    pub(super) fn receive(&mut self, signal: Signal, usage: SignalUsage) {
+        self.accept(signal, usage);
+        self.received.add(signal, usage);
+    }
+
+    fn accept(&mut self, signal: Signal, usage: SignalUsage) {
         let own = match signal {
             Signal::Logs => &mut self.logs,
             Signal::Metrics => &mut self.metrics,
             Signal::Profiles => &mut self.profiles,
             Signal::Traces => &mut self.traces,
         };
-        own.bytes += usage.bytes;
-        own.items += usage.items;
+        *own += usage;
     }
 }
 

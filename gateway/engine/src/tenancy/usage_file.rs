@@ -1,5 +1,5 @@
-//! Stores the usage of tenants. It has its own files, because every commit of the WAL visits all of
-//! the WAL's counters.
+//! Stores the usage of tenants. It has its own files, because each counter in the WAL adds to the
+//! cost of every commit. Only active tenants have [counters](super::usage_counters).
 
 use std::{cmp::Reverse, collections::BTreeMap, fs, io, path::Path, sync::atomic::Ordering};
 
@@ -34,11 +34,17 @@ impl TenantRegistry {
         let registry = self.clone();
         let storage = storage.to_owned();
         // It is cancelled only when the runtime shuts down.
-        let _ = run_blocking(move || registry.save(&storage, SaveScope::All)).await;
+        let _ = run_blocking(move || {
+            if registry.save(&storage, SaveScope::All) {
+                // An older version keeps the counters, but drops the totals that they belong to.
+                registry.remove_counters(&registry.states(), |_| true);
+            }
+        })
+        .await;
     }
 
-    /// Blocks. After a failure, the next call tries again.
-    pub(super) fn save(&self, storage: &Path, scope: SaveScope) {
+    /// Returns whether the files are up to date. Blocks. After a failure, the next call tries again.
+    pub(super) fn save(&self, storage: &Path, scope: SaveScope) -> bool {
         let _saving = self.0.saving.lock();
         let is_due = self.0.is_dirty.swap(false, Ordering::Relaxed)
             || scope == SaveScope::All && storage.join(RECENT_FILE).exists();
@@ -48,7 +54,9 @@ impl TenantRegistry {
             }
             self.0.is_dirty.store(true, Ordering::Relaxed);
             tracing::warn!(path = %storage.display(), "failed to save tenant usage: {error}");
+            return false;
         }
+        true
     }
 
     /// Reads the usage of earlier runs.
@@ -71,16 +79,12 @@ impl TenantRegistry {
         // The first tenants get their own label in metrics.
         saved.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
         for (name, usage) in saved {
-            let counters = TenantUsage {
-                active_series: 0,
-                active_streams: 0,
-                growing_label: None,
-                ..usage
-            };
+            let totals = usage.into_totals();
             let tenant = Tenant::new(&name).unwrap_or_else(|_| Tenant::overflow());
             self.labels().record(&tenant, 0);
-            self.update_usage(&tenant, |usage| usage.merge(&counters));
+            self.update_usage(&tenant, |usage| usage.merge(&totals));
         }
+        self.restore_counters();
     }
 
     /// Writes one tenant at a time, because a copy of the whole table is larger than the table.

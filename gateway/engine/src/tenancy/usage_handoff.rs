@@ -26,12 +26,13 @@ use crate::{
     batch::Refusal,
     boxed,
     cluster::{ClusterNode, HandlerGuard, Json, PeerError, PeerService, RequestMemory},
+    telemetry::build_info,
 };
 
 const INHERITED_FILE: &str = "tenant-usage-inherited.json";
 
-/// The tenants in one request, which stays below 4 MiB.
-const TRANSFER_TENANTS: usize = 2000;
+/// The size at which a request is complete, so that it stays below 4 MiB.
+const TRANSFER_BYTES: usize = 3 << 20;
 
 /// The number of transfers whose retries are recognised.
 const TRANSFER_IDS_KEPT: usize = 1000;
@@ -83,11 +84,19 @@ impl TenantRegistry {
 
     async fn send_usage(&self, cluster: &ClusterNode) -> io::Result<()> {
         let mut members = cluster.active_peers();
+        // The last member is tried first. One that runs 0.3.0 would drop the totals of sent data.
+        let peers = cluster.status().unwrap_or_default().peers;
+        members.sort_by_key(|member| {
+            let mut peers = peers.iter();
+            peers.any(|peer| peer.name == *member && peer.version == build_info::VERSION)
+        });
+        // Tenants are sent in order, because `peak_series` stays on this node too.
+        let mut last_sent = None;
         loop {
             let unconfirmed = self.0.inherited.lock().unconfirmed.clone();
             let (member, transfer) = match unconfirmed {
                 Some(unconfirmed) => unconfirmed,
-                None => match self.prepare_transfer() {
+                None => match self.prepare_transfer(last_sent.as_ref()) {
                     Some(transfer) => (
                         members
                             .last()
@@ -102,7 +111,10 @@ impl TenantRegistry {
 
             self.0.inherited.lock().unconfirmed = Some((member.clone(), transfer.clone()));
             match cluster.call::<UsageInbox>(&member, "", request).await {
-                Ok(()) => self.clear_transferred(transfer).await?,
+                Ok(()) => {
+                    last_sent = transfer.tenants.keys().next_back().cloned();
+                    self.clear_transferred(transfer).await?;
+                }
                 Err(PeerError::Refused(_)) => members.retain(|other| *other != member),
                 Err(_) if !cluster.active_peers().contains(&member) => {
                     members.retain(|other| *other != member)
@@ -116,13 +128,19 @@ impl TenantRegistry {
         }
     }
 
-    fn prepare_transfer(&self) -> Option<UsageTransfer> {
+    fn prepare_transfer(&self, after: Option<&String>) -> Option<UsageTransfer> {
+        let mut bytes = 0;
         let tenants: BTreeMap<_, _> = self
             .usage()
             .into_iter()
-            .map(|(name, usage)| (name, keep_counters(usage)))
+            .filter(|(name, _)| Some(name) > after)
+            .map(|(name, usage)| (name, usage.into_totals()))
             .filter(|(_, usage)| *usage != TenantUsage::default())
-            .take(TRANSFER_TENANTS)
+            .take_while(|(_, usage)| {
+                let has_room = bytes < TRANSFER_BYTES;
+                bytes += usage.encoded_bytes();
+                has_room
+            })
             .collect();
         (!tenants.is_empty()).then(|| UsageTransfer {
             id: rand::random(),
@@ -135,15 +153,20 @@ impl TenantRegistry {
         for name in transfer.tenants.keys() {
             self.0.inherited.lock().tenants.remove(name);
         }
-        for (tenant, state) in self.states() {
-            if transfer.tenants.contains_key(tenant.as_str()) {
+        let registry = self.clone();
+        let clear = move || {
+            let mut states = registry.states();
+            states.retain(|(tenant, _)| transfer.tenants.contains_key(tenant.as_str()));
+            registry.remove_counters(&states, |_| true);
+            for (_, state) in states {
                 let usage = &mut state.lock().usage;
                 *usage = TenantUsage {
                     peak_series: usage.peak_series,
                     ..TenantUsage::default()
                 };
             }
-        }
+        };
+        spawn_blocking(clear).await?;
         self.0.is_dirty.store(true, Ordering::Relaxed);
 
         let inherited = self.0.inherited.lock().clone();
@@ -202,16 +225,5 @@ impl PeerService for UsageInbox {
             .await
             .unwrap_or_else(|error| Err(error.into()))
             .map_err(|error| Refusal::unavailable("handoff", error.to_string()))
-    }
-}
-
-/// Series move to other nodes, which count them again.
-fn keep_counters(usage: TenantUsage) -> TenantUsage {
-    TenantUsage {
-        active_series: 0,
-        active_streams: 0,
-        peak_series: 0,
-        growing_label: None,
-        ..usage
     }
 }

@@ -56,6 +56,8 @@ struct RequestWriter {
     streams: HashSet<String>,
     entries: u64,
     entry_bytes: u64,
+    /// The part of `entry_bytes` that is in `writer`.
+    unfinished_bytes: u64,
 }
 
 impl<'e> PushEncoder<'e> {
@@ -117,12 +119,14 @@ impl<'e> PushEncoder<'e> {
             if !writer.is_empty() && writer.len() + next > self.bytes_max {
                 writer.end_stream(&text);
                 let (body, items) = writer.finish();
+                let bytes = std::mem::take(&mut requests.unfinished_bytes);
                 if items > 0 {
                     self.encoded
                         .requests
-                        .push((tenant.clone(), body.into(), items));
+                        .push((tenant.clone(), body.into(), items, bytes));
                 }
             }
+            requests.unfinished_bytes += size as u64;
             let pairs = entry.metadata.iter();
             let pairs = pairs.map(|(name, value)| (name.as_str(), value.as_str()));
             writer.entry(entry.timestamp_nanoseconds, &entry.line, pairs);
@@ -156,7 +160,9 @@ impl<'e> PushEncoder<'e> {
             });
             let (body, items) = requests.writer.finish();
             if items > 0 {
-                self.encoded.requests.push((tenant, body.into(), items));
+                self.encoded
+                    .requests
+                    .push((tenant, body.into(), items, requests.unfinished_bytes));
             }
         }
         self.encoded
@@ -194,7 +200,7 @@ mod tests {
         encoded
             .requests
             .iter()
-            .map(|(tenant, body, items)| {
+            .map(|(tenant, body, items, _)| {
                 assert_eq!(protos::loki::check(body).unwrap().entries, *items);
                 let streams = protos::loki::streams(body).map(|stream| {
                     let lines = stream.entries().map(|entry| text(entry.line()));
@@ -241,8 +247,10 @@ mod tests {
         let sizes: Vec<usize> = encoded
             .requests
             .iter()
-            .map(|(_, body, _)| body.len())
+            .map(|(_, body, ..)| body.len())
             .collect();
+        let line_bytes: u64 = encoded.requests.iter().map(|request| request.3).sum();
+        assert_eq!(line_bytes, encoded.amounts[0].bytes);
         assert_eq!(
             sizes.iter().filter(|size| **size > 2000).count(),
             1,

@@ -92,7 +92,7 @@ impl OrphanWriter {
             for rejected in encoded.rejected {
                 writes.reject(rejected.reason, rejected.entries, rejected.message);
             }
-            for (tenant, body, lines) in encoded.requests {
+            for (tenant, body, lines, _) in encoded.requests {
                 let signal = Signal::Logs;
                 let key = QueueKey { signal, tenant };
                 let frame = OtlpFrame {

@@ -8,7 +8,7 @@ mod histograms;
 mod isolation;
 mod itemized;
 mod old_streams;
-pub(super) mod progress;
+pub(crate) mod progress;
 mod rejection;
 pub(crate) mod request_sender;
 mod response;

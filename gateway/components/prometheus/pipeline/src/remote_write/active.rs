@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use engine::tenancy::estimate_cardinality;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
@@ -46,7 +47,7 @@ impl ActiveSeries {
             let before = before.load(Ordering::Relaxed);
             now.max(before)
         });
-        let count = estimate_cardinality(highest);
+        let count = estimate_cardinality(REGISTERS, highest);
         self.turn();
         count
     }
@@ -74,26 +75,6 @@ impl CardinalitySketch {
             register.fetch_max(rank as u8, Ordering::Relaxed);
         }
     }
-}
-
-/// The estimator of Flajolet, Fusy, Gandouet and Meunier (2007), with linear counting for small
-/// counts.
-fn estimate_cardinality(registers: impl Iterator<Item = u8>) -> u64 {
-    let count = REGISTERS as f64;
-    let mut sum = 0.0;
-    let mut empty = 0.0;
-    for rank in registers {
-        sum += (-f64::from(rank)).exp2();
-        empty += f64::from(u8::from(rank == 0));
-    }
-    let alpha = 0.7213 / (1.0 + 1.079 / count);
-    let raw = alpha * count * count / sum;
-    let found = if raw <= 2.5 * count && empty > 0.0 {
-        count * (count / empty).ln()
-    } else {
-        raw
-    };
-    found.round() as u64
 }
 
 #[cfg(test)]

@@ -142,13 +142,7 @@ impl QueueConsumer {
                 .lost(&sender.key.tenant, loss.reason, loss.items(), bytes);
         }
 
-        for (losses, (position, _)) in request.outcomes(progress).iter().zip(&request.entries) {
-            let dropped: Vec<_> = losses
-                .iter()
-                .map(|(reason, items)| (&**reason, *items))
-                .collect();
-            self.acknowledge_record(request, *position, &dropped);
-        }
+        self.acknowledge_records(request, progress, &request.outcomes(progress));
 
         if let Some(order) = &self.order {
             order.record_completed(request.first());
@@ -156,13 +150,34 @@ impl QueueConsumer {
         sender.health.record_completed();
     }
 
-    /// Acknowledges one record, with the number of its lost items by reason.
-    pub(crate) fn acknowledge_record(
+    /// Acknowledges the first records of a request, each with the number of its lost items by reason,
+    /// and counts the other items as sent.
+    pub(crate) fn acknowledge_records(
+        &self,
+        request: &MergedRequest,
+        progress: &RequestProgress,
+        outcomes: &[Vec<(String, u64)>],
+    ) {
+        let mut acknowledged = Vec::with_capacity(outcomes.len());
+        for (index, (losses, (position, _))) in outcomes.iter().zip(&request.entries).enumerate() {
+            let dropped: Vec<_> = losses
+                .iter()
+                .map(|(reason, items)| (&**reason, *items))
+                .collect();
+            if self.acknowledge_record(request, *position, &dropped) {
+                acknowledged.push((index, dropped.iter().map(|(_, items)| items).sum::<u64>()));
+            }
+        }
+        self.usage.count_records(request, progress, &acknowledged);
+    }
+
+    /// Returns false if the record already had an outcome, such as its eviction.
+    fn acknowledge_record(
         &self,
         request: &MergedRequest,
         position: wal::Position,
         dropped: &[(&str, u64)],
-    ) {
+    ) -> bool {
         let sender = &self.sender;
         let outcome = match dropped {
             [] => wal::Outcome::Delivered,
@@ -175,6 +190,6 @@ impl QueueConsumer {
         {
             tracker.record_outcome(&sender.component, &spans, dropped);
         }
-        self.queue.ack(position, outcome);
+        self.queue.ack(position, outcome)
     }
 }

@@ -74,9 +74,7 @@ impl QueueConsumer {
             .take_while(|(_, span)| span.start < failed.end);
         let (delivered, limited): (Vec<_>, Vec<_>) =
             sent.partition(|(_, span)| span.end <= failed.start);
-        for (position, _) in delivered {
-            self.acknowledge_record(request, position, &[]);
-        }
+        self.acknowledge_records(request, progress, &vec![Vec::new(); delivered.len()]);
 
         for records in limited.chunks(limited.len().div_ceil(RETRIES_MAX).max(1)) {
             let (first, span) = &records[0];
