@@ -8,6 +8,7 @@ mod action;
 mod auth;
 mod cluster;
 mod components;
+mod cost_report;
 mod csrf;
 mod dead_letters;
 mod details;
@@ -49,7 +50,9 @@ pub use live::MARK;
 pub use trial::{TrialDiagnostic, TrialRequest, TrialResult};
 
 use self::auth::AccessPolicy;
+pub(crate) use self::cost_report::{CostReport, CostRow};
 pub(crate) use self::support::hide_inline_settings;
+pub(crate) use self::tenants::{as_spreadsheet_text, track_peak_series};
 use crate::telemetry::redact;
 use crate::{
     app::{App, LoadError},
@@ -150,6 +153,7 @@ fn corten_api() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/v0/cost/report", get(cost_report::serve_json))
         .route("/api/v0/fleet", get(fleet::serve_json))
         .route("/api/v0/tenants", get(tenants::serve_json))
         .route("/api/v0/tenants.csv", get(tenants::serve_csv))

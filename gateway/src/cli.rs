@@ -6,6 +6,7 @@ mod collector;
 mod compare;
 mod connection;
 mod convert;
+mod cost;
 mod fleet;
 mod ignored;
 mod ottl;
@@ -32,6 +33,7 @@ pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions, DecommissionOptions};
 pub(crate) use connection::CONNECTION_HEADING;
 pub use connection::ConnectionOptions;
+pub use cost::{CostCommand, CostOptions, CostReportFormat, CostReportOptions};
 pub use fleet::{FleetCommand, FleetOptions, FleetWaitOptions};
 pub use queue::{
     DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
@@ -132,6 +134,8 @@ pub enum Command {
     Convert(ConvertOptions),
     /// Compare the data that two agents delivered by querying their backends
     Compare(CompareOptions),
+    /// Find and report savings in the telemetry that backends receive
+    Cost(CostOptions),
     /// Send unsent samples from a Prometheus or Alloy WAL to a remote write endpoint
     Replay(ReplayOptions),
     /// Print the reference page of a component, or write all pages to a directory

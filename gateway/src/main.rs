@@ -25,6 +25,7 @@ fn main() -> ExitCode {
         Command::Fmt(options) => corten::commands::fmt(&options),
         Command::Convert(options) => corten::commands::convert(&options),
         Command::Compare(options) => corten::commands::compare(&options),
+        Command::Cost(options) => corten::commands::cost(&options),
         Command::Replay(options) => corten::commands::replay(&options),
         Command::Docs(options) => corten::commands::docs(&options),
         Command::Completion(options) => corten::commands::completion(&options),

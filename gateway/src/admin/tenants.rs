@@ -1,6 +1,6 @@
 //! The usage of tenants, summed over the cluster, as JSON and CSV.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -19,54 +19,94 @@ use crate::{
     app::App,
     batch::Signal,
     cluster::ClusterStatus,
-    tenancy::{TenantRates, TenantUsage},
+    tenancy::{TenantRates, TenantSeries, TenantUsage},
 };
 
-/// The tenants in one response from a peer, which is limited to 4 MiB.
-const PAGE_TENANTS: usize = 2000;
+/// The size at which a response to a peer is complete. The last tenant can add to it, up to the
+/// limit of 4 MiB.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// How often the cluster's series are counted for `peak_series`. A series stays active for much longer.
+const PEAK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The peers that are queried at a time, which bounds the memory for their responses.
 const CONCURRENT_PEERS: usize = 8;
 
 /// Part of one member's usage.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct UsagePage {
     tenants: Vec<(String, TenantUsage)>,
     /// The rates of these tenants. Members that run 0.3.0 have none.
     rates: Option<BTreeMap<String, TenantRates>>,
+    /// The active series of those that have any.
+    #[serde(default)]
+    series: BTreeMap<String, TenantSeries>,
     /// The first tenant of the next page.
     next: Option<String>,
 }
 
 impl UsagePage {
     pub(super) fn starting_at(app: &App, first: &str) -> Self {
+        Self::read(app, first, PAGE_BYTES)
+    }
+
+    fn read(app: &App, first: &str, bytes_max: usize) -> Self {
         let registry = app.services().tenants();
-        let mut rest = registry.usage().split_off(first).into_iter();
-        let tenants: Vec<_> = rest.by_ref().take(PAGE_TENANTS).collect();
         let mut rates = registry.recent_rates();
-        let rates = tenants
-            .iter()
-            .filter_map(|(name, _)| rates.remove_entry(name))
-            .collect();
-        Self {
-            tenants,
-            rates: Some(rates),
-            next: rest.next().map(|(name, _)| name),
+        let mut page = Self {
+            rates: Some(BTreeMap::new()),
+            ..Self::default()
+        };
+        let mut bytes = 0;
+        for (name, usage) in registry.usage().split_off(first) {
+            if bytes >= bytes_max {
+                page.next = Some(name);
+                break;
+            }
+            bytes += usage.encoded_bytes();
+            if let Some(series) = registry.series_of(&name) {
+                bytes += series.encoded_bytes();
+                page.series.insert(name.clone(), series);
+            }
+            let rates = rates.remove_entry(&name);
+            page.rates.get_or_insert_default().extend(rates);
+            page.tenants.push((name, usage));
         }
+        page
+    }
+}
+
+/// A tenant's active series on the members that have sketches.
+#[derive(Debug, Default)]
+struct ClusterSeries {
+    sketches: TenantSeries,
+    /// The largest of the members' exact counts of received series, and their sum.
+    largest: u64,
+    sum: u64,
+}
+
+impl ClusterSeries {
+    /// The bounds make it exact for a single node, and never too high for routed series.
+    fn received(&self) -> u64 {
+        let estimate = self.sketches.received.estimate();
+        estimate.clamp(self.largest, self.sum)
     }
 }
 
 /// The usage of all members.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct ClusterUsage {
     pub(super) tenants: BTreeMap<String, TenantUsage>,
     /// The members whose usage is missing from the sums.
     pub(super) unreachable_nodes: Vec<String>,
+    /// The members that reported usage, but no rates, sketches or sent data.
+    pub(super) outdated_nodes: Vec<String>,
     #[serde(skip)]
     pub(super) rates: BTreeMap<String, TenantRates>,
-    /// The members that reported usage, but no rates.
     #[serde(skip)]
-    pub(super) nodes_without_rates: Vec<String>,
+    series: BTreeMap<String, ClusterSeries>,
+    #[serde(skip)]
+    counts_series: bool,
 }
 
 impl ClusterUsage {
@@ -83,14 +123,19 @@ impl ClusterUsage {
         sum
     }
 
+    /// A tenant's distinct received series, without `outdated_nodes`. `None` unless they are counted.
+    pub(super) fn received_series(&self, tenant: &str) -> Option<u64> {
+        let count = || self.series.get(tenant).map_or(0, ClusterSeries::received);
+        self.counts_series.then(count)
+    }
+
     async fn sum_live_members(app: &App, status: &ClusterStatus) -> Self {
         let registry = app.services().tenants();
         let mut sum = Self {
-            tenants: registry.usage(),
-            unreachable_nodes: Vec::new(),
-            rates: registry.recent_rates(),
-            nodes_without_rates: Vec::new(),
+            counts_series: registry.counts_series(),
+            ..Self::default()
         };
+        sum.add(String::new(), UsagePage::read(app, "", usize::MAX));
         let others = status.peers.iter().filter(|peer| !peer.is_self);
         let query = |name: String| async move { (usage_of(app, &name).await, name) };
         let queries: Vec<_> = others.map(|peer| query(peer.name.clone())).collect();
@@ -101,21 +146,48 @@ impl ClusterUsage {
                 None => sum.unreachable_nodes.push(member),
             }
         }
+
+        sum.count_distinct_series();
+        for (name, series) in &sum.series {
+            registry.raise_peak_series(name, series.received());
+        }
         sum
     }
 
-    fn add(&mut self, member: String, usage: UsagePage) {
-        for (name, usage) in usage.tenants {
+    fn add(&mut self, member: String, mut page: UsagePage) {
+        for (name, usage) in page.tenants {
+            if let Some(sketches) = page.series.remove(&name) {
+                let series = self.series.entry(name.clone()).or_default();
+                series.sketches.merge(sketches);
+                series.largest = series.largest.max(usage.active_series);
+                series.sum += usage.active_series;
+            }
             self.tenants.entry(name).or_default().merge(&usage);
         }
-        let Some(rates) = usage.rates else {
-            self.nodes_without_rates.push(member);
+        let Some(rates) = page.rates else {
+            self.outdated_nodes.push(member);
             return;
         };
         for (name, rates) in rates {
             let sum = self.rates.entry(name).or_default();
             sum.bytes += rates.bytes;
             sum.refused_items += rates.refused_items;
+        }
+    }
+
+    /// Replaces the sums of the members' series, in which a series can count several times.
+    fn count_distinct_series(&mut self) {
+        for (name, usage) in &mut self.tenants {
+            let Some(series) = self.series.get(name) else {
+                continue;
+            };
+            usage.active_series -= series.sum - series.received();
+            usage.peak_series = usage.peak_series.max(usage.active_series);
+            for sent in &mut usage.sent {
+                let mut sketches = series.sketches.sent.iter();
+                let sketch = sketches.find(|(name, _)| *name == sent.destination);
+                sent.series = sketch.map_or(0, |(_, sketch)| sketch.estimate());
+            }
         }
     }
 
@@ -134,7 +206,7 @@ impl ClusterUsage {
             "over_limit_items",
         ])?;
         for (name, usage) in &self.tenants {
-            writer.write_field(as_text(name))?;
+            writer.write_field(as_spreadsheet_text(name))?;
             let accepted = usage
                 .by_signal()
                 .map(|(_, signal_usage)| [signal_usage.bytes, signal_usage.items]);
@@ -153,17 +225,33 @@ impl ClusterUsage {
     }
 }
 
+/// Keeps `peak_series` up to date between requests, for the lifetime of the process. The first member
+/// by name does that for the cluster.
+pub(crate) async fn track_peak_series(app: &App) {
+    loop {
+        tokio::time::sleep(PEAK_INTERVAL).await;
+        if !app.services().tenants().has_policy() {
+            continue;
+        }
+        let status = app.services().cluster().status().unwrap_or_default();
+        let first = status.peers.iter().min_by_key(|peer| &peer.name);
+        if first.is_some_and(|peer| peer.is_self) {
+            ClusterUsage::sum_live_members(app, &status).await;
+        }
+    }
+}
+
 /// Returns all pages of a member's usage as one.
 async fn usage_of(app: &App, member: &str) -> Option<UsagePage> {
     let mut all = UsagePage {
-        tenants: Vec::new(),
-        rates: None,
         next: Some(String::new()),
+        ..UsagePage::default()
     };
     while let Some(first) = all.next.take() {
         let response = peer_queries::query_member(app, member, &PeerQuery::Usage(first)).await?;
         let page: UsagePage = serde_json::from_str(&response).ok()?;
         all.tenants.extend(page.tenants);
+        all.series.extend(page.series);
         if let Some(rates) = page.rates {
             all.rates.get_or_insert_default().extend(rates);
         }
@@ -174,7 +262,7 @@ async fn usage_of(app: &App, member: &str) -> Option<UsagePage> {
 
 /// Prefixes an apostrophe to a name that a spreadsheet could read as a formula, number, date or
 /// Boolean.
-fn as_text(name: &str) -> String {
+pub(crate) fn as_spreadsheet_text(name: &str) -> String {
     const MONTHS: [&str; 12] = [
         "january",
         "february",
@@ -233,27 +321,22 @@ mod tests {
     #[test]
     fn names_stay_text_in_a_spreadsheet() {
         for name in ["-A1", "007", "1e5", "(5)", "'a", "Sept-2", "TRUE"] {
-            assert_eq!(as_text(name), format!("'{name}"));
+            assert_eq!(as_spreadsheet_text(name), format!("'{name}"));
         }
         for name in ["", "team-1", "marketing", "a1"] {
-            assert_eq!(as_text(name), name);
+            assert_eq!(as_spreadsheet_text(name), name);
         }
     }
 
     #[test]
     fn member_without_rates_adds_its_totals_and_is_named() {
-        let mut sum = ClusterUsage {
-            tenants: BTreeMap::new(),
-            unreachable_nodes: Vec::new(),
-            rates: BTreeMap::new(),
-            nodes_without_rates: Vec::new(),
-        };
+        let mut sum = ClusterUsage::default();
         let old = r#"{"tenants":[["a",{"logs":{"bytes":5}}]],"next":null}"#;
         let new = old.replace("\"next", r#""rates":{"a":{"bytes":2.0}},"next"#);
         for (member, response) in [("old", old), ("new", new.as_str()), ("newer", new.as_str())] {
             sum.add(member.to_owned(), serde_json::from_str(response).unwrap());
         }
         assert_eq!((sum.tenants["a"].bytes(), sum.rates["a"].bytes), (15, 4.0));
-        assert_eq!(sum.nodes_without_rates, ["old"]);
+        assert_eq!(sum.outdated_nodes, ["old"]);
     }
 }

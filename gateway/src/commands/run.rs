@@ -369,6 +369,11 @@ async fn start_background_tasks(
             },
         ));
         engine::task::spawn(restart_on_panic(
+            "peak series",
+            app.clone(),
+            |app| async move { admin::track_peak_series(&app).await },
+        ));
+        engine::task::spawn(restart_on_panic(
             "load reports",
             app.clone(),
             |app| async move { app.report_load().await },

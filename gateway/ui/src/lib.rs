@@ -66,7 +66,7 @@ pub use pipeline::{PipelineNode, PipelinePage};
 pub use queues::{CompletedAction, ParkedSummary, QueueRow, QueuesPage, RetryableFailure};
 pub use selection::{CostOrder, PageSelection};
 pub use state::DisplayState;
-pub use tenants::{LimitValue, TenantRow, TenantsPage};
+pub use tenants::{LimitValue, SentRow, TenantRow, TenantsPage};
 pub use traced::{TraceFinding, TraceReport};
 pub use trial::{BlockDiagnostic, TrialOutput, TrialPage};
 pub use value::{DebugTables, DisplayStatement, DisplayValue};

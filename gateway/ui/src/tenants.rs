@@ -27,14 +27,33 @@ pub struct TenantsPage {
     pub filter: String,
     /// The tenants, largest first.
     pub rows: Vec<TenantRow>,
+    /// What the destinations have accepted of these tenants' data.
+    pub sent: Vec<SentRow>,
     /// The position of `rows` among the matching tenants.
     pub pages: Pagination,
     /// Whether limits are only counted.
     pub only_observes: bool,
     /// The nodes whose usage is missing.
     pub unreachable_nodes: Vec<String>,
-    /// The nodes that only the rates omit.
-    pub nodes_without_rates: Vec<String>,
+    /// The nodes that only the rates and `sent` omit.
+    pub outdated_nodes: Vec<String>,
+}
+
+/// One signal of one tenant at one destination. Each pair has the received and the sent amount.
+#[derive(Clone, Debug, Default)]
+pub struct SentRow {
+    /// The tenant, which is empty for data without one.
+    pub tenant: String,
+    /// The signal.
+    pub signal: String,
+    /// `None` if no destination has accepted any of the signal.
+    pub destination: Option<String>,
+    /// Log records, samples, profiles or spans.
+    pub items: (u64, u64),
+    /// Uncompressed bytes.
+    pub bytes: (u64, u64),
+    /// Active metric series, if they are counted.
+    pub series: Option<(u64, u64)>,
 }
 
 /// The usage of one tenant.
@@ -89,8 +108,8 @@ impl TenantsPage {
             @if !self.unreachable_nodes.is_empty() {
                 p.error { "These nodes did not respond, so their usage is missing: " (self.unreachable_nodes.join(", ")) }
             }
-            @if !self.nodes_without_rates.is_empty() {
-                p.error { "The rates omit nodes that run an earlier version: " (self.nodes_without_rates.join(", ")) }
+            @if !self.outdated_nodes.is_empty() {
+                p.error { "The rates and the table of sent data omit nodes that run an earlier version: " (self.outdated_nodes.join(", ")) }
             }
             form.search method="get" action=(frame.link("/tenants")) {
                 input type="search" name="name" value=(self.filter) placeholder="Tenant name"
@@ -118,6 +137,29 @@ impl TenantsPage {
                 }
             }
             (self.pages.links("tenants", "page", &[("name", self.filter.as_str())]))
+            @if !self.sent.is_empty() {
+                h2 { "Received and sent" }
+                p.note {
+                    "Sent data is what the destination has accepted, so queued and lost data is not "
+                    "included. Series are estimates. For CSV, run " code { "corten cost report --format=csv" } "."
+                }
+                div.scroll {
+                    table.cards.sent {
+                        thead {
+                            tr {
+                                th { "Tenant" }
+                                th { "Signal" }
+                                th { "Destination" }
+                                @for unit in ["Items", "Size", "Series"] {
+                                    th.number { (unit) " received" }
+                                    th.number { (unit) " sent" }
+                                }
+                            }
+                        }
+                        tbody { @for row in &self.sent { (row.render()) } }
+                    }
+                }
+            }
         };
         frame.page(NavigationTab::Tenants, "Tenants", &content)
     }
@@ -131,7 +173,7 @@ impl TenantRow {
             .chain([self.active_series, self.active_streams]);
         html! {
             tr {
-                td.id { @if self.name.is_empty() { span.opaque { "(no tenant)" } } @else { (self.name) } }
+                (tenant_cell(&self.name))
                 td.number data-label="Size" { (units::bytes(self.bytes)) }
                 @for (heading, count) in COUNTS.into_iter().zip(counts) { td.number data-label=(heading) { (units::whole(count)) } }
                 td data-label="Limits" {
@@ -158,6 +200,40 @@ impl TenantRow {
             }
         }
     }
+}
+
+impl SentRow {
+    fn render(&self) -> Markup {
+        let cells = |unit: &str, pair: Option<(u64, u64)>, format: fn(u64) -> String| {
+            html! {
+                td.number data-label={ (unit) " received" } {
+                    @if let Some((received, _)) = pair { (format(received)) }
+                }
+                td.number data-label={ (unit) " sent" } {
+                    @if let Some((received, sent)) = pair {
+                        (format(sent))
+                        @if let Some(share) = units::share(sent, received) { " " span.opaque { "(" (share) ")" } }
+                    }
+                }
+            }
+        };
+        html! {
+            tr {
+                (tenant_cell(&self.tenant))
+                td data-label="Signal" { (self.signal) }
+                td data-label="Destination" {
+                    @if let Some(name) = &self.destination { code { (name) } } @else { span.opaque { "none" } }
+                }
+                (cells("Items", Some(self.items), units::whole))
+                (cells("Size", Some(self.bytes), units::bytes))
+                (cells("Series", self.series, units::whole))
+            }
+        }
+    }
+}
+
+fn tenant_cell(name: &str) -> Markup {
+    html! { td.id { @if name.is_empty() { span.opaque { "(no tenant)" } } @else { (name) } } }
 }
 
 fn breakdown(counts: &BTreeMap<String, u64>) -> Markup {

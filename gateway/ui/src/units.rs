@@ -74,6 +74,14 @@ pub fn percent(fraction: f64) -> String {
     }
 }
 
+/// `part` as a percentage of `whole`, unless that is 0.
+pub fn share(part: u64, whole: u64) -> Option<String> {
+    (whole > 0).then(|| match part {
+        0 => "0 %".to_owned(),
+        _ => percent(part as f64 / whole as f64),
+    })
+}
+
 fn three_digits(number: f64) -> String {
     let text = match number {
         _ if number >= 99.95 => format!("{number:.0}"),

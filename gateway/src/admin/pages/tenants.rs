@@ -4,11 +4,14 @@ use std::cmp::Reverse;
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{LimitValue, Pagination, TenantRow, TenantsPage};
+use ui::{LimitValue, Pagination, SentRow, TenantRow, TenantsPage};
 
 use super::PageRequest;
 use crate::{
-    admin::tenants::ClusterUsage,
+    admin::{
+        cost_report::{self, CostRow},
+        tenants::ClusterUsage,
+    },
     batch::Tenant,
     tenancy::{RateUnit, TenantLimits},
 };
@@ -24,16 +27,22 @@ pub(super) struct TenantFilter {
 }
 
 pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter>) -> Response {
-    let usage = ClusterUsage::collect(&request.app).await;
+    let mut usage = ClusterUsage::collect(&request.app).await;
     let wanted = filter.name.trim().to_lowercase();
-    let mut tenants: Vec<_> = usage.tenants.into_iter().collect();
+    let mut tenants: Vec<_> = std::mem::take(&mut usage.tenants).into_iter().collect();
     tenants.retain(|(name, _)| name.to_lowercase().contains(&wanted));
     tenants.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
     let pages = Pagination::new(filter.page, ROWS_MAX, tenants.len());
 
+    let tenants = Vec::from_iter(pages.select(tenants));
+    let sent = tenants
+        .iter()
+        .flat_map(|(name, of)| cost_report::rows_of(name, of, usage.received_series(name)));
+    let sent = sent.map(to_sent_row).collect();
+
     let registry = request.app.services().tenants();
     let rates = usage.rates;
-    let rows = pages.select(tenants).map(|(name, usage)| TenantRow {
+    let rows = tenants.into_iter().map(|(name, usage)| TenantRow {
         bytes_rate: rates.get(&name).map_or(0.0, |rates| rates.bytes),
         refused_rate: rates.get(&name).map_or(0.0, |rates| rates.refused_items),
         limits: Tenant::new(&name)
@@ -54,12 +63,24 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     let page = TenantsPage {
         filter: filter.name,
         rows: rows.collect(),
+        sent,
         pages,
         only_observes: registry.only_observes(),
         unreachable_nodes: usage.unreachable_nodes,
-        nodes_without_rates: usage.nodes_without_rates,
+        outdated_nodes: usage.outdated_nodes,
     };
     request.respond(page.render(&request.frame))
+}
+
+fn to_sent_row(row: CostRow) -> SentRow {
+    SentRow {
+        tenant: row.tenant,
+        signal: row.signal,
+        destination: row.destination,
+        items: (row.received_items, row.sent_items),
+        bytes: (row.received_bytes, row.sent_bytes),
+        series: row.received_series.zip(row.sent_series),
+    }
 }
 
 /// Lists the limits that are set, under the names of their arguments.

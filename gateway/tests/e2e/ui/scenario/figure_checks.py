@@ -134,7 +134,7 @@ def check_tenants(session: OperatorSession, tab: BrowserTab, live_nodes: list[Cl
 
     def read_page() -> dict[str, tuple[int, int]]:
         tab.visit(f"{node.url}/tenants")
-        rows = [row for _, rows in tab.tables() for row in rows]
+        rows = [row for _, rows in tab.tables("table.tenants") for row in rows]
         return {row["Tenant"]: (parse_count(row["Log records"]), parse_count(row["Refused items"])) for row in rows}
 
     def read_json() -> dict[str, tuple[int, int]]:

@@ -1,0 +1,47 @@
+//! Options of `corten cost`.
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::watch::NodeOptions;
+
+/// `corten cost`
+#[derive(Debug, Args)]
+pub struct CostOptions {
+    /// The subcommand to run
+    #[command(subcommand)]
+    pub command: CostCommand,
+}
+
+/// Subcommands of `corten cost`.
+#[derive(Debug, Subcommand)]
+pub enum CostCommand {
+    /// Compare the items, bytes and series that the cluster received from each tenant with those
+    /// that each destination accepted. Exits 1 if the report omits a member
+    Report(CostReportOptions),
+}
+
+/// `corten cost report`
+#[derive(Debug, Args)]
+pub struct CostReportOptions {
+    /// Output format
+    #[arg(long, value_enum, default_value = "table", value_name = "FORMAT")]
+    pub format: CostReportFormat,
+
+    /// Report only this tenant. An empty name selects the data without a tenant
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+
+    #[command(flatten)]
+    pub node: NodeOptions,
+}
+
+/// The output formats of `corten cost report`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum CostReportFormat {
+    /// A table with rounded sizes
+    Table,
+    /// Comma-separated values. Nothing is printed if the report omits a member
+    Csv,
+    /// A JSON object with the rows and the omitted members
+    Json,
+}
