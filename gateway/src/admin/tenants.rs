@@ -91,6 +91,16 @@ impl ClusterSeries {
         let estimate = self.sketches.received.estimate();
         estimate.clamp(self.largest, self.sum)
     }
+
+    /// A destination that gets all series shows the same number as was received.
+    fn sent_to(&self, destination: &str) -> u64 {
+        let mut sketches = self.sketches.sent.iter();
+        match sketches.find(|(name, _)| **name == *destination) {
+            Some((_, sketch)) if *sketch == self.sketches.received => self.received(),
+            Some((_, sketch)) => sketch.estimate(),
+            None => 0,
+        }
+    }
 }
 
 /// The usage of all members.
@@ -184,9 +194,7 @@ impl ClusterUsage {
             usage.active_series -= series.sum - series.received();
             usage.peak_series = usage.peak_series.max(usage.active_series);
             for sent in &mut usage.sent {
-                let mut sketches = series.sketches.sent.iter();
-                let sketch = sketches.find(|(name, _)| *name == sent.destination);
-                sent.series = sketch.map_or(0, |(_, sketch)| sketch.estimate());
+                sent.series = series.sent_to(&sent.destination);
             }
         }
     }
