@@ -2,6 +2,7 @@
 
 pub(crate) mod aggregation;
 mod aggregation_changes;
+mod cost_report;
 mod dead_letters;
 mod default_routing;
 mod handoff;

@@ -12,6 +12,7 @@ mod named_lines;
 mod old_streams;
 mod outage;
 mod removed;
+mod sent_usage;
 mod simulation;
 
 use std::{

@@ -1,4 +1,5 @@
 mod moves;
+mod sent;
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,0 +1,290 @@
+//! `corten cost report`, compared with what the backends have counted.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::SystemTime,
+};
+
+use axum::{
+    Router,
+    body::Bytes,
+    extract::{Path, State},
+    http::{HeaderMap, Method, StatusCode},
+    routing::post,
+};
+use loadtest::ports;
+use parking_lot::Mutex;
+use protos::prometheus::{self, LabelSet, SeriesWriter};
+use serde_json::{Value, json};
+use test_support::{capture, corten, http_request, until};
+use tokio::net::TcpListener;
+
+use crate::cluster::nodes::{TestCluster, TestNode, command, until_active};
+
+/// The receiver does not route, so every node sees every series.
+const CONFIGURATION: &str = r#"
+tenancy { }
+
+prometheus.receive_http "in" {
+	forward_to = [prometheus.remote_write.all.receiver, prometheus.remote_write.reduced.receiver]
+
+	http {
+		listen_address = "127.0.0.1"
+		listen_port    = encoding.from_json(sys.env("METRICS_PORT"))
+	}
+
+	clustering {
+		enabled = false
+	}
+}
+
+prometheus.remote_write "all" {
+	endpoint {
+		url = "http://" + sys.env("BACKEND") + "/prometheus.remote_write.all"
+	}
+}
+
+prometheus.remote_write "reduced" {
+	endpoint {
+		url = "http://" + sys.env("BACKEND") + "/prometheus.remote_write.reduced"
+
+		write_relabel_config {
+			source_labels = ["pod"]
+			regex         = ".*0"
+			action        = "keep"
+		}
+	}
+}
+
+loki.source.api "in" {
+	forward_to = [loki.write.out.receiver]
+
+	http {
+		listen_address = "127.0.0.1"
+		listen_port    = encoding.from_json(sys.env("LOGS_PORT"))
+	}
+}
+
+loki.write "out" {
+	endpoint {
+		url                = "http://" + sys.env("BACKEND") + "/loki.write.out"
+		batch_wait         = "100ms"
+		min_backoff_period = "100ms"
+	}
+}
+"#;
+
+const TENANTS: [(&str, u64); 2] = [("shop", 3000), ("web", 500)];
+
+#[derive(Debug, Default)]
+struct StoredData {
+    requests: u64,
+    items: u64,
+    bytes: u64,
+    series: HashSet<String>,
+}
+
+/// The data by tenant and destination.
+type Backends = Arc<Mutex<BTreeMap<(String, String), StoredData>>>;
+
+/// Stores a request, except the first of each tenant, which must be retried.
+async fn store(
+    State(backends): State<Backends>,
+    Path(destination): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> StatusCode {
+    let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
+    let tenant = headers["x-scope-orgid"].to_str().unwrap().to_owned();
+    let is_loki = destination.starts_with("loki");
+    let mut backends = backends.lock();
+    let stored = backends.entry((tenant, destination)).or_default();
+    stored.requests += 1;
+    if stored.requests == 1 {
+        return StatusCode::SERVICE_UNAVAILABLE;
+    }
+
+    if is_loki {
+        for entry in protos::loki::streams(&body).flat_map(|stream| stream.entries()) {
+            stored.items += 1;
+            stored.bytes += entry.line().len() as u64;
+        }
+    } else {
+        stored.bytes += body.len() as u64;
+        for series in prometheus::series(&body) {
+            stored.items += series.items();
+            stored.series.insert(series.labels().to_string());
+        }
+    }
+    StatusCode::NO_CONTENT
+}
+
+/// Sends one sample of every series, and one log line, of each tenant to a node.
+async fn push(ports: &[SocketAddr]) {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+    for (tenant, series) in TENANTS {
+        let mut writer = SeriesWriter::new();
+        for pod in 0..series {
+            let (mut set, mut labels) = (LabelSet::new(), Vec::new());
+            set.push("__name__", "load");
+            set.push("pod", &pod.to_string());
+            set.encode(&mut labels).unwrap();
+            writer.sample(&labels, 1.0, now.as_millis() as i64, None);
+        }
+        let samples = snap::raw::Encoder::new().compress_vec(&writer.take().0);
+        let stream = json!({"stream": {"app": "api"}, "values": [["1", "a line"]]});
+        let lines = json!({"streams": [stream]}).to_string().into_bytes();
+
+        for (address, (path, kind, body)) in ports.iter().zip([
+            ("/api/v1/metrics/write", "x-protobuf", samples.unwrap()),
+            ("/loki/api/v1/push", "json", lines),
+        ]) {
+            let (address, kind) = (address.to_string(), format!("application/{kind}"));
+            let headers = [("content-type", &*kind), ("x-scope-orgid", tenant)];
+            until("the request is accepted", async || {
+                let response = http_request(&address, Method::POST, path, &headers, body.clone());
+                response.await.unwrap().0 == 204
+            })
+            .await;
+        }
+    }
+}
+
+async fn change_queues(node: &TestNode, operation: &str) {
+    for destination in [
+        "loki.write.out",
+        "prometheus.remote_write.all",
+        "prometheus.remote_write.reduced",
+    ] {
+        command(node, &["queue", operation, destination])
+            .await
+            .unwrap();
+    }
+}
+
+fn run_report(node: &TestNode, format: &str) -> (bool, String) {
+    let server = format!("--server={}", node.admin);
+    let (status, text) = capture(corten().args(["cost", "report", "--format", format, &server]));
+    (status.success(), text)
+}
+
+/// Waits until the report has exactly the backends' totals of this many pushes. Returns its rows.
+async fn until_reported(node: &TestNode, backends: &Backends, pushes: u64) -> Vec<Value> {
+    let mut rows = Vec::new();
+    until(&format!("{pushes} pushes are reported"), async || {
+        let report: Value = serde_json::from_str(&node.get("/api/v0/cost/report").await).unwrap();
+        rows.clone_from(report["rows"].as_array().unwrap());
+        let is_complete = |row: &Value| {
+            let (_, series) = TENANTS.iter().find(|it| row["tenant"] == it.0).unwrap();
+            let (received, sent) = match row["destination"].as_str() {
+                Some("loki.write.out") => (1, 1),
+                Some("prometheus.remote_write.all") => (*series, *series),
+                _ => (*series, series / 10),
+            };
+            row["received_items"] == pushes * received && row["sent_items"] == pushes * sent
+        };
+        rows.len() == 6 && rows.iter().all(is_complete) && report["unreachable_nodes"] == json!([])
+    })
+    .await;
+
+    let backends = backends.lock();
+    for (row, ((tenant, destination), stored)) in rows.iter().zip(&*backends) {
+        assert_eq!(row["tenant"], **tenant);
+        assert_eq!(row["destination"], **destination);
+        assert_eq!(row["sent_items"], stored.items, "{row}");
+        assert_eq!(row["sent_bytes"], stored.bytes, "{row}");
+        if !destination.ends_with("reduced") {
+            assert_eq!(row["received_bytes"], stored.bytes, "{row}");
+        }
+    }
+    rows
+}
+
+fn assert_close(reported: &Value, actual: u64) {
+    let difference = reported.as_u64().unwrap().abs_diff(actual);
+    assert!(difference <= actual / 50, "{reported} instead of {actual}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn report_matches_the_backends_through_a_crash_and_a_decommission() {
+    let backends = Backends::default();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let backend = listener.local_addr().unwrap();
+    let router = Router::new().route("/{destination}", post(store));
+    let router = router.with_state(backends.clone());
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let ports = ports::free(6).unwrap();
+    let ports = Vec::from_iter(ports.chunks(2));
+    let cluster = TestCluster::new(3, CONFIGURATION);
+    let launch = |index: usize| {
+        let environment = [
+            ("METRICS_PORT", ports[index][0].port().to_string()),
+            ("LOGS_PORT", ports[index][1].port().to_string()),
+            ("BACKEND", backend.to_string()),
+        ];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.into()));
+        cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
+    };
+    let mut nodes = [0, 1, 2].map(launch);
+    for node in &mut nodes {
+        node.ready().await;
+    }
+    until_active(&nodes).await;
+    for node in &ports {
+        push(node).await;
+    }
+    until_reported(&nodes[0], &backends, 3).await;
+
+    // The node crashes just after it has accepted a push, which it delivers when it has returned.
+    change_queues(&nodes[1], "pause").await;
+    push(ports[1]).await;
+    nodes[1].process.kill().await.unwrap();
+    let (is_complete, text) = run_report(&nodes[0], "csv");
+    assert!(!is_complete && text.contains("respond: node-1"), "{text}");
+    assert!(!text.contains("shop"), "{text}");
+
+    nodes[1] = launch(1);
+    nodes[1].ready().await;
+    until_active(&nodes).await;
+    change_queues(&nodes[1], "resume").await;
+    push(ports[1]).await;
+    let rows = until_reported(&nodes[2], &backends, 5).await;
+    let usage: Value = serde_json::from_str(&nodes[0].get("/api/v0/tenants").await).unwrap();
+    for (tenant, series) in TENANTS {
+        assert_close(&usage["tenants"][tenant]["peak_series"], series);
+        let is_metrics = |row: &&Value| row["tenant"] == tenant && row["signal"] == "metrics";
+        for row in rows.iter().filter(is_metrics) {
+            let key = (tenant.into(), row["destination"].as_str().unwrap().into());
+            assert_close(&row["received_series"], series);
+            let stored = backends.lock()[&key].series.len();
+            assert_close(&row["sent_series"], stored as u64);
+        }
+    }
+
+    let (is_complete, text) = run_report(&nodes[1], "csv");
+    assert!(is_complete, "{text}");
+    assert!(
+        text.contains("\nshop,logs,loki.write.out,5,5,30,30,,\n"),
+        "{text}"
+    );
+    let page = nodes[1].get("/tenants").await;
+    assert!(page.contains("data-label=\"Items sent\">1,500 "), "{page}");
+    let series = "corten_tenant_sent_items_total{tenant=\"web\",\
+                  component=\"prometheus.remote_write.reduced\",signal=\"metrics\"} 150\n";
+    assert!(nodes[1].get("/metrics").await.contains(series));
+
+    // The node's totals must not return when it starts again with the same storage.
+    let admin = nodes[1].admin.to_string();
+    let path = "/api/v0/cluster/decommission";
+    let response = http_request(&admin, Method::POST, path, &[], "").await;
+    assert_eq!(response.unwrap().0, 200);
+    nodes[1].process.kill().await.unwrap();
+    until_reported(&nodes[0], &backends, 5).await;
+    nodes[1] = launch(1);
+    nodes[1].ready().await;
+    until_active(&nodes).await;
+    until_reported(&nodes[1], &backends, 5).await;
+}
