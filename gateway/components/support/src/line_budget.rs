@@ -138,7 +138,10 @@ impl LineBudget {
         add: impl FnMut(&mut Candidates, T),
         effects: &mut CommitEffects,
     ) -> Option<Vec<Verdict>> {
-        let candidates = Candidates::collect(&charge.tally, charge.bytes_per_second, lines, add);
+        let mut candidates =
+            Candidates::collect(&charge.tally, charge.bytes_per_second, lines, add);
+        candidates.sample_rate_key_bytes =
+            (self.arguments.add_sample_rate).then_some(SAMPLE_RATE.len());
         let mut selection = charge.budget.lock().select(&mut charge.tally, candidates);
         effects.add(&self.excess_lines, selection.excess_lines);
         effects.add(&self.excess_bytes, selection.excess_bytes);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    LineTally, LogLevel,
+    LineTally, LogLevel, Verdict,
     pattern::{LinePattern, ParsedLine, TEXT_BYTES_MAX, WORDS_MAX},
     tally::charged_bytes,
 };
@@ -41,6 +41,20 @@ pub(crate) struct Candidate {
     pub(crate) pattern: Option<LinePattern>,
     /// The same for all lines of a trace.
     pub(crate) randomness: u64,
+    pub(crate) has_sample_rate: bool,
+}
+
+impl Candidate {
+    /// The bytes that leave the budget, with the sample rate that it adds.
+    pub(crate) fn kept_bytes(&self, verdict: Verdict, key_bytes: Option<usize>) -> f64 {
+        match (verdict, key_bytes) {
+            (Verdict::Overflow, _) => 0.0,
+            (Verdict::Sample(rate), Some(key_bytes)) if !self.has_sample_rate => {
+                self.bytes + key_bytes as f64 + f64::from(rate.ilog10() + 1)
+            }
+            _ => self.bytes,
+        }
+    }
 }
 
 /// One entry for each line that may be thinned, in order.
@@ -50,6 +64,8 @@ pub struct Candidates {
     /// The text of each line's pattern.
     pub(crate) texts: String,
     pub(crate) salt: u64,
+    /// The length of the name under which kept lines get their sample rate, if they do.
+    pub sample_rate_key_bytes: Option<usize>,
 }
 
 impl Candidates {
@@ -69,6 +85,7 @@ impl Candidates {
             lines: Vec::with_capacity(tally.candidate_count()),
             texts: String::new(),
             salt: budget,
+            sample_rate_key_bytes: None,
         };
         let mut runs = tally.thinned_runs().peekable();
         for (position, line) in lines.enumerate() {
@@ -88,6 +105,7 @@ impl Candidates {
             bytes: charged_bytes(line.bytes) as f64,
             pattern: None,
             randomness: 0,
+            has_sample_rate: line.sample_rate > 1.0,
         };
         if !line.is_exempt {
             let mut parsed = ParsedLine::new(line.text);

@@ -80,6 +80,8 @@ pub(crate) struct LineSelector {
     lines: u64,
     /// Differs from that of other budgets on the lines' path.
     pub(crate) salt: u64,
+    /// See [`crate::Candidates::sample_rate_key_bytes`].
+    pub(crate) sample_rate_key_bytes: Option<usize>,
 }
 
 impl LineSelector {
@@ -90,6 +92,7 @@ impl LineSelector {
             slots: Box::new([TraceSlot::default(); TRACE_SLOTS]),
             lines: 0,
             salt: 0,
+            sample_rate_key_bytes: None,
         }
     }
 

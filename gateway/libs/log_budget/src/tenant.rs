@@ -281,6 +281,7 @@ impl TenantBudget {
             mut lines,
             texts,
             salt,
+            sample_rate_key_bytes,
         } = candidates;
 
         // The whole batch is counted first, so that its first lines are not taken for rare ones.
@@ -305,6 +306,7 @@ impl TenantBudget {
 
         let selector = self.selector.get_or_insert_with(LineSelector::new);
         selector.salt = salt;
+        selector.sample_rate_key_bytes = sample_rate_key_bytes;
         let mut verdicts = vec![Verdict::Pass; tally.lines];
         let (mut excess_lines, mut excess_bytes) = (0, 0);
         let mut rest = &lines[..];

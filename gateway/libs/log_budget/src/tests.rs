@@ -96,6 +96,16 @@ fn restarts_earn_a_flood_no_further_bursts() {
 }
 
 #[test]
+fn added_sample_rates_count_towards_the_budget() {
+    for budgets in [1.5, 20.0] {
+        assert_budget_holds(
+            1,
+            vec![sender("cart", budgets, requests).with_sample_rates()],
+        );
+    }
+}
+
+#[test]
 fn services_share_equally_wherever_they_arrive() {
     let spread = (0..3).map(|node| sender("spread", 3.0, retries).on(node));
     let senders = [sender("local", 2.0, retries)].into_iter().chain(spread);

@@ -222,9 +222,7 @@ impl ServiceThinning {
                 thinned
             };
             *verdict = selector.select(line.randomness, probability, &mut self.bias);
-            if *verdict != Verdict::Overflow {
-                spent += line.bytes;
-            }
+            spent += line.kept_bytes(*verdict, selector.sample_rate_key_bytes);
         }
         self.balance -= spent;
         spent

@@ -163,7 +163,8 @@ def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_
 
     delays = sorted(limiter.stored_at.get(key, float("inf")) - sent[key].time for key in quiet if is_outside_kill(key))
     delay = delays[int(0.99 * len(delays))]
-    steady = sum(sent[key].size for key in stored if sent[key].time > senders.start + 60 and is_outside_kill(key))
+    sizes = {key: sent[key].size + (len(f"sample_rate{rate:.0f}") if rate > 1 else 0) for key, rate in stored.items()}
+    steady = sum(size for key, size in sizes.items() if sent[key].time > senders.start + 60 and is_outside_kill(key))
     volume = steady / (senders.seconds - 60 - sum(KILL_MARGINS)) / BUDGET
     restored = sum(stored.values()) / len(sent)
     quiet_stored, rare_stored = (sum(key in stored for key in keys) for keys in (quiet, rare))

@@ -50,6 +50,7 @@ pub(super) struct SimulatedSender {
     written_lines: u64,
     has_times: bool,
     is_exempt: bool,
+    sample_rate_key: Option<&'static str>,
     unwritten_bytes: f64,
     batch: LineBatch,
     pub(super) lines: u64,
@@ -80,6 +81,7 @@ impl SimulatedSender {
             written_lines: 0,
             has_times: true,
             is_exempt: false,
+            sample_rate_key: None,
             unwritten_bytes: 0.0,
             batch: Vec::new(),
             lines: 0,
@@ -152,6 +154,11 @@ impl SimulatedSender {
         self
     }
 
+    pub(super) fn with_sample_rates(mut self) -> Self {
+        self.sample_rate_key = Some("sample_rate");
+        self
+    }
+
     pub(super) fn is_untouched(&self) -> bool {
         self.lines > 0 && !self.is_kept.contains(&false) && self.restored_lines == self.lines as f64
     }
@@ -196,7 +203,7 @@ impl SimulatedSender {
         node.count(&mut tally, budget);
 
         let lines = batch.iter();
-        let candidates = Candidates::collect(&tally, budget, lines, |all, (time, text)| {
+        let mut candidates = Candidates::collect(&tally, budget, lines, |all, (time, text)| {
             all.push(&LogLine {
                 text,
                 attributes: &[],
@@ -208,6 +215,7 @@ impl SimulatedSender {
                 is_exempt: self.is_exempt,
             });
         });
+        candidates.sample_rate_key_bytes = self.sample_rate_key.map(str::len);
         let verdicts = node.select(&mut tally, candidates).verdicts;
         (tally, verdicts)
     }
@@ -221,8 +229,12 @@ impl SimulatedSender {
                 Verdict::Sample(rate) => f64::from(rate),
                 Verdict::Overflow => continue,
             };
-            self.kept_bytes += line.len() as f64;
-            self.kept_lines.push((time, line.len()));
+            let added = match (verdict, self.sample_rate_key) {
+                (Verdict::Sample(rate), Some(key)) => format!("{key}{rate}").len(),
+                _ => 0,
+            };
+            self.kept_bytes += (line.len() + added) as f64;
+            self.kept_lines.push((time, line.len() + added));
         }
     }
 }
