@@ -4,7 +4,7 @@ use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::labels::{RawLabel, value_of};
+use crate::labels::{NAME, RawLabel, value_of};
 
 /// A hash of a rule's definition, equal on all nodes.
 pub type RuleId = u64;
@@ -42,7 +42,19 @@ impl Aggregation {
         all.get(usize::from(number)).copied()
     }
 
-    pub(crate) fn is_gauge(self) -> bool {
+    /// The PromQL aggregation that it corresponds to.
+    pub fn function_name(self) -> &'static str {
+        match self {
+            Self::Counter | Self::Histogram | Self::Sum => "sum",
+            Self::Min => "min",
+            Self::Max => "max",
+            Self::Avg => "avg",
+            Self::Count => "count",
+        }
+    }
+
+    /// Whether it combines current values instead of increases.
+    pub fn is_gauge(self) -> bool {
         !matches!(self, Self::Counter | Self::Histogram)
     }
 }
@@ -57,7 +69,14 @@ pub enum Grouping {
 }
 
 impl Grouping {
-    pub(crate) fn keeps(&self, label: &[u8]) -> bool {
+    /// The labels that it lists.
+    pub fn labels(&self) -> &[String] {
+        let (Self::By(labels) | Self::Without(labels)) = self;
+        labels
+    }
+
+    /// Whether the list keeps a label.
+    pub fn keeps(&self, label: &[u8]) -> bool {
         match self {
             Self::By(names) => names.iter().any(|name| name.as_bytes() == label),
             Self::Without(names) => names.iter().all(|name| name.as_bytes() != label),
@@ -73,6 +92,22 @@ pub struct LabelMatcher {
     pub(crate) operand: String,
     pub(crate) regex: Option<Regex>,
     pub(crate) is_negated: bool,
+}
+
+impl PartialEq for LabelMatcher {
+    fn eq(&self, other: &Self) -> bool {
+        (
+            self.label(),
+            self.operand(),
+            self.pattern(),
+            self.is_negated,
+        ) == (
+            other.label(),
+            other.operand(),
+            other.pattern(),
+            other.is_negated,
+        )
+    }
 }
 
 impl LabelMatcher {
@@ -105,6 +140,26 @@ impl LabelMatcher {
             is_negated: !self.is_negated,
             ..self
         }
+    }
+
+    /// The label that it tests.
+    pub fn label(&self) -> &str {
+        &self.label
+    }
+
+    /// The value, or the anchored regular expression.
+    pub fn operand(&self) -> &str {
+        &self.operand
+    }
+
+    /// The anchored regular expression, if it has one.
+    pub fn pattern(&self) -> Option<&str> {
+        self.regex.as_ref().map(Regex::as_str)
+    }
+
+    /// Whether it selects the values that differ from its operand.
+    pub fn is_negated(&self) -> bool {
+        self.is_negated
     }
 
     /// Whether a label value meets the condition.
@@ -156,6 +211,34 @@ impl Rule {
         id
     }
 
+    fn covers_tenant(&self, tenant: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => tenant.starts_with(prefix),
+            None => tenant == pattern,
+        };
+        self.tenants.is_empty() || self.tenants.iter().any(matches)
+    }
+
+    /// Whether it applies to every tenant that `other` applies to.
+    pub fn covers_tenants_of(&self, other: &Self) -> bool {
+        match &other.tenants[..] {
+            [] => self.covers_tenant("*"),
+            patterns => patterns.iter().all(|pattern| self.covers_tenant(pattern)),
+        }
+    }
+
+    /// Whether it selects by name, and consumes series with this one.
+    pub(crate) fn consumes_metric(&self, name: &str) -> bool {
+        let mut by_name = (self
+            .matchers
+            .iter()
+            .filter(|it| it.label.as_bytes() == NAME))
+        .peekable();
+        !self.keep_input
+            && by_name.peek().is_some()
+            && by_name.all(|it| it.matches(name.as_bytes()))
+    }
+
     /// `matched` is the position of a matcher that is known to hold.
     pub(crate) fn selects(
         &self,
@@ -163,11 +246,7 @@ impl Rule {
         labels: &[RawLabel<'_>],
         matched: Option<usize>,
     ) -> bool {
-        let covers_tenant = |pattern: &String| match pattern.strip_suffix('*') {
-            Some(prefix) => tenant.starts_with(prefix),
-            None => tenant == pattern,
-        };
-        (self.tenants.is_empty() || self.tenants.iter().any(covers_tenant))
+        self.covers_tenant(tenant)
             && self.matchers.iter().enumerate().all(|(position, matcher)| {
                 matched == Some(position)
                     || matcher.matches(value_of(labels, matcher.label.as_bytes()))

@@ -101,6 +101,11 @@ impl RuleSet {
         &self.ids
     }
 
+    /// Whether a rule that selects by name consumes series of this metric.
+    pub fn consumes_metric(&self, name: &str) -> bool {
+        self.rules.iter().any(|rule| rule.consumes_metric(name))
+    }
+
     /// The position of the rule that has produced an entry.
     pub fn position_of(&self, entry: SeriesView<'_>) -> Option<usize> {
         let rule = EntryHeader::read(entry)?.rule;
