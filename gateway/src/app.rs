@@ -19,6 +19,7 @@ mod writer_cpu;
 use std::{
     collections::BTreeMap,
     fmt::{self, Write},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -36,7 +37,10 @@ use sha2::{Digest, Sha256};
 use syntax::{Diagnostics, SourceFile};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::diagnostics::{redact_messages, render_redacted};
+pub(crate) use self::{
+    diagnostics::{redact_messages, render_redacted},
+    validation::check_with_queries,
+};
 pub use self::{shutdown::DecommissionError, validation::check};
 use crate::{
     alloy,
@@ -46,6 +50,7 @@ use crate::{
     error::CommandError,
     graph::{BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability},
     label_sets::LabelSetTracker,
+    query_check::NodeQueries,
     registry,
     services::Services,
     source_map,
@@ -93,6 +98,8 @@ pub struct App {
     label_sets: LabelSetTracker,
     /// The data volume sent to each destination, by origin.
     usage: Arc<UsageTracker>,
+    /// The queries against which the cost page checks its rules.
+    queries: NodeQueries,
 }
 
 impl App {
@@ -135,7 +142,18 @@ impl App {
             flow: rates::ComponentRates::default(),
             label_sets: LabelSetTracker::default(),
             usage,
+            queries: NodeQueries::default(),
         }
+    }
+
+    /// Sets the files and directories of `--queries`.
+    pub fn with_queries(mut self, paths: Vec<PathBuf>) -> Self {
+        self.queries = NodeQueries::new(paths);
+        self
+    }
+
+    pub(crate) fn queries(&self) -> &NodeQueries {
+        &self.queries
     }
 
     /// Sets the timeouts of shutdown and reload. A component has `deadline` to stop. At shutdown it

@@ -33,7 +33,7 @@ pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions, DecommissionOptions};
 pub(crate) use connection::CONNECTION_HEADING;
 pub use connection::ConnectionOptions;
-pub use cost::{CostCommand, CostOptions, CostReportFormat, CostReportOptions};
+pub use cost::{CostCommand, CostOptions, CostReportFormat, CostReportOptions, CostSuggestOptions};
 pub use fleet::{FleetCommand, FleetOptions, FleetWaitOptions};
 pub use queue::{
     DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
@@ -132,7 +132,7 @@ pub enum Command {
     Fmt(FmtOptions),
     /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Filebeat, Fluentd, Vector or Fluent Bit configuration
     Convert(ConvertOptions),
-    /// Compare the data that two agents delivered by querying their backends
+    /// Compare the data in two backends or tenants, or the results of your queries on them
     Compare(CompareOptions),
     /// Find and report savings in the telemetry that backends receive
     Cost(CostOptions),
@@ -187,6 +187,11 @@ pub struct RunOptions {
 
     #[command(flatten)]
     pub cluster: ClusterOptions,
+
+    /// File or directory with the rules, dashboards or query logs against which the Cost page checks
+    /// its suggestions. May be repeated
+    #[arg(long, value_name = "PATH")]
+    pub queries: Vec<PathBuf>,
 
     /// Listen address of the admin server, which serves the web UI, API, metrics and health probes
     #[arg(
@@ -568,6 +573,11 @@ pub struct ValidateOptions {
     /// Report whether each component is the same as in Alloy, better, different or missing
     #[arg(long, conflicts_with = "output")]
     pub report: bool,
+
+    /// File or directory with rules, dashboards or query logs. An aggregation or relabelling rule
+    /// that can change the result of one of their queries is an error. May be repeated
+    #[arg(long, value_name = "PATH")]
+    pub queries: Vec<PathBuf>,
 }
 
 /// Output formats of `validate` and `wal`.

@@ -32,6 +32,7 @@ mod memory_limit;
 mod offline;
 mod ottl;
 mod progress;
+mod query_api;
 mod queue;
 mod reload;
 mod replay;
@@ -72,10 +73,20 @@ pub use wal::wal;
 use std::{
     fmt::Display,
     io::{self, Write},
+    path::PathBuf,
     process::ExitCode,
 };
 
-use crate::error::CommandError;
+use crate::{error::CommandError, query_check::QueryFiles};
+
+/// Reads the files of `--queries`, and warns about the queries that are in doubt.
+fn read_queries(paths: &[PathBuf]) -> Result<QueryFiles, CommandError> {
+    let files = progress::during("reading queries", || QueryFiles::read(paths))?;
+    for doubt in &files.doubts {
+        let _ = writeln!(io::stderr(), "warning: {}", admin::escape_control(doubt));
+    }
+    Ok(files)
+}
 
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), CommandError> {

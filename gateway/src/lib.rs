@@ -19,6 +19,7 @@ pub mod commands;
 mod error;
 mod label_sets;
 pub mod lsp;
+mod query_check;
 pub mod reference;
 pub mod registry;
 mod selector;

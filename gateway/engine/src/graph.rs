@@ -60,8 +60,8 @@ pub use default_routing::CONVERTED_HEADER;
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use downstream::MetricConsumers;
 pub use engine::{
-    BindPolicy, BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView,
-    ReloadSummary, checking_library, standard_library,
+    BindPolicy, BlockSource, ComponentValues, Engine, InspectedComponent, NodeDetail, NodeKind,
+    NodeView, ReloadSummary, checking_library, standard_library,
 };
 pub use fanout::Fanout;
 pub use gate::{

@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
+use query_needs::QuerySet;
 use syntax::{
     Diagnostic, Diagnostics, Severity, SourceFile, Value,
     stdlib::{Environment, Library, System},
@@ -10,6 +11,7 @@ use syntax::{
 use crate::{
     alloy,
     graph::{Engine, Stability, checking_library},
+    query_check::check_rules,
     registry,
     telemetry::build_info,
 };
@@ -40,16 +42,30 @@ impl Environment for OptionalVariablesEmpty {
 /// An error that appears only while optional variables are empty is reported as a warning, because
 /// the host that runs the configuration may set them.
 pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
-    let check_with =
-        |library: Library| Engine::check(*registry::REGISTRY, stability, &library, files);
+    check_with_queries(stability, files, None)
+}
+
+/// Like [`check`], and reports the rules that can change the result of one of the `queries`.
+pub(crate) fn check_with_queries(
+    stability: Stability,
+    files: &[SourceFile],
+    queries: Option<&QuerySet>,
+) -> Diagnostics {
+    let registry = *registry::REGISTRY;
     let environment = OptionalVariablesEmpty {
         required: files.iter().flat_map(required_variables).collect(),
     };
 
-    let mut found = check_with(Library::new(Arc::new(environment), build_info::VERSION));
+    let library = Library::new(Arc::new(environment), build_info::VERSION);
+    let mut of_rules = Diagnostics::default();
+    let mut found = Engine::inspect(registry, stability, &library, files, &mut |component| {
+        check_rules(component, queries, &mut of_rules);
+    });
     if found.has_errors() {
-        found = merge(check_with(checking_library()), found);
+        let on_any_host = Engine::check(registry, stability, &checking_library(), files);
+        found = merge(on_any_host, found);
     }
+    found.extend(of_rules);
 
     let mut diagnostics = alloy::annotate(files, found);
     diagnostics.sort();

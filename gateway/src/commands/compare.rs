@@ -1,6 +1,8 @@
 //! `corten compare`: compares the data that two agents delivered by querying their backends for
 //! counts.
 
+mod queries;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -8,23 +10,16 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
-use support::blocks::http_client::HttpClient;
 
 use super::{
     CommandError,
     admin::{block_on, escape_control},
-    connection::{backend_client, printable_url},
-    fail, write_out,
+    fail,
+    query_api::{QueryApi, QueryApiError, QueryFailure},
+    write_out,
 };
 use crate::cli::{CompareOptions, ComparedSignal};
-
-/// Query timeout.
-const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Maximum response size.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of groups to print per query.
 const GROUPS_MAX: usize = 50;
@@ -53,9 +48,7 @@ type Counts = BTreeMap<String, f64>;
 /// One side of the comparison.
 struct ComparisonSide {
     name: String,
-    client: HttpClient,
-    url: Uri,
-    headers: HeaderMap,
+    api: QueryApi,
 }
 
 async fn run_queries(options: &CompareOptions) -> Result<(String, bool), CommandError> {
@@ -74,6 +67,12 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .saturating_sub(options.delay);
+    if options.signal == ComparedSignal::Queries {
+        return queries::compare_queries(options, &sides, until).await;
+    }
+    if !options.queries.is_empty() {
+        return Err("--queries needs `corten compare queries`".into());
+    }
     let mut text = String::new();
     let mut is_same = true;
     let mut groups = 0;
@@ -85,9 +84,10 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
         .zip(count_queries(options, other_selector));
     for (count_query, other_query) in query_pairs {
         let [one, other] = &sides;
-        let paths =
-            [count_query.query, other_query.query].map(|query| query_path(options, &query, until));
-        let counts = (one.count(&paths[0]).await?, other.count(&paths[1]).await?);
+        let counts = (
+            one.count(options, &count_query.query, until).await?,
+            other.count(options, &other_query.query, until).await?,
+        );
         groups += counts.0.len() + counts.1.len();
         let names = [&*one.name, &*other.name];
         is_same &= report_differences(
@@ -109,24 +109,14 @@ async fn run_queries(options: &CompareOptions) -> Result<(String, bool), Command
 
 fn build_sides(options: &CompareOptions) -> Result<[ComparisonSide; 2], CommandError> {
     let side = |url: &str, tenant: Option<&String>, selector: Option<&String>| {
-        let (uri, client) = backend_client(url, &options.connection)?;
-        let mut headers = HeaderMap::new();
-        if let Some(tenant) = tenant {
-            let tenant = HeaderValue::from_str(tenant);
-            let tenant =
-                tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
-            headers.insert("x-scope-orgid", tenant);
-        }
-
+        let api = QueryApi::new(url, tenant.map(String::as_str), &options.connection)?;
         Ok::<_, CommandError>(ComparisonSide {
             name: match (tenant, &options.other, selector) {
                 (Some(tenant), ..) => tenant.clone(),
                 (None, None, Some(selector)) => selector.clone(),
-                _ => uri.to_string(),
+                _ => api.printable_url(),
             },
-            client,
-            url: uri,
-            headers,
+            api,
         })
     };
 
@@ -174,52 +164,33 @@ fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQ
             let spans = format!("{selector} | count_over_time() by ({by})");
             vec![count_query("spans", spans)]
         }
+        ComparedSignal::Queries => Vec::new(),
     }
 }
 
-/// Returns the request path and query string for a query.
-fn query_path(options: &CompareOptions, query: &str, until: Duration) -> String {
-    let (path, name) = match options.signal {
-        ComparedSignal::Metrics => ("/api/v1/query", "query"),
-        ComparedSignal::Logs => ("/loki/api/v1/query", "query"),
-        ComparedSignal::Traces => ("/api/metrics/query", "q"),
-    };
-    let since = until.saturating_sub(options.range);
-    let query = url::form_urlencoded::Serializer::new(String::new())
-        .append_pair(name, query)
-        .append_pair("time", &until.as_secs().to_string())
-        .append_pair("start", &since.as_secs().to_string())
-        .append_pair("end", &until.as_secs().to_string())
-        .finish();
-    format!("{path}?{query}")
-}
-
 impl ComparisonSide {
-    async fn count(&self, path: &str) -> Result<Counts, String> {
-        let failed = |cause: &str| {
-            format!(
-                "query to {} failed: {}",
-                printable_url(&self.url),
-                escape_control(cause)
-            )
+    async fn count(
+        &self,
+        options: &CompareOptions,
+        query: &str,
+        until: Duration,
+    ) -> Result<Counts, QueryApiError> {
+        let (path, name) = match options.signal {
+            ComparedSignal::Metrics | ComparedSignal::Queries => ("/api/v1/query", "query"),
+            ComparedSignal::Logs => ("/loki/api/v1/query", "query"),
+            ComparedSignal::Traces => ("/api/metrics/query", "q"),
         };
-        let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
-        let url = url.parse().map_err(|_| failed("invalid URL"))?;
-        let response = self
-            .client
-            .get_whole(&url, &self.headers, TIMEOUT, RESPONSE_BYTES_MAX);
-        let response = response.await.map_err(|error| failed(&error.to_string()))?;
-        if response.status() != StatusCode::OK {
-            let message = String::from_utf8_lossy(response.body());
-            return Err(failed(&format!(
-                "the backend responded {}: {}",
-                response.status(),
-                message.trim()
-            )));
-        }
-        let response: Value = serde_json::from_slice(response.body())
-            .map_err(|_| failed("the response is not valid JSON; check the backend URL"))?;
-        parse_counts(&response).ok_or_else(|| failed("the response contains no counts"))
+        let [start, end] =
+            [until.saturating_sub(options.range), until].map(|time| time.as_secs().to_string());
+        let parameters = [
+            (name, query),
+            ("time", &end),
+            ("start", &start),
+            ("end", &end),
+        ];
+        let response = self.api.call(path, &parameters).await?;
+        parse_counts(&response)
+            .ok_or_else(|| (self.api).error(QueryFailure::Other, "the response contains no counts"))
     }
 }
 
@@ -414,14 +385,27 @@ mod tests {
                         count by (__name__, job, app) ({__name__=~\".+\"}), \
                         \"metric\", \"$1\", \"__name__\", \"(.+)\")[3600s:1m]))";
         assert_eq!(queries, [expected]);
-        let path = query_path(&options, "a b", Duration::from_secs(7200));
-        assert_eq!(
-            path,
-            "/api/v1/query?query=a+b&time=7200&start=3600&end=7200"
-        );
+    }
+
+    #[tokio::test]
+    async fn sides_are_queried_with_their_tenant_and_the_range() {
+        let response = async |headers: http::HeaderMap, query: axum::extract::RawQuery| {
+            let request = format!("{:?} {}", headers["x-scope-orgid"], query.0.unwrap());
+            axum::Json(json!({"data": {"result": [{"metric": {"r": request}, "value": [1, "1"]}]}}))
+        };
+        let router = axum::Router::new().route("/p/api/v1/query", axum::routing::get(response));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/p", listener.local_addr().unwrap());
+        tokio::spawn(async move { axum::serve(listener, router).await });
+
+        let options = parse_options(&["metrics", &url, "--tenants=a,b"]);
         let [one, other] = build_sides(&options).unwrap();
         assert_eq!((&*one.name, &*other.name), ("a", "b"));
-        assert_eq!(other.headers["x-scope-orgid"], "b");
+        let counts = other
+            .count(&options, "a b", Duration::from_secs(7200))
+            .await;
+        let expected = r#"{r="\"b\" query=a+b&time=7200&start=3600&end=7200"}"#;
+        assert_eq!(Vec::from_iter(counts.unwrap().into_keys()), [expected]);
     }
 
     #[tokio::test]

@@ -227,6 +227,7 @@ async fn serve_until_stopped(
         super::label_history::keep_labels(format, &storage, files)
     };
     let app = App::new(services, stability, Box::new(read_sources))
+        .with_queries(options.queries.clone())
         .in_stateful_set(options.cluster.stateful_set.clone());
     let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
     let stall = if app.services().cluster().is_clustered() {

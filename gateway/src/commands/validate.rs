@@ -9,7 +9,7 @@ use std::{
 
 use syntax::{Diagnostic, Diagnostics, SourceFile};
 
-use super::{fail, sources::ConfigSources};
+use super::{fail, read_queries, sources::ConfigSources};
 use crate::{
     alloy, app,
     cli::{OutputFormat, ValidateOptions},
@@ -50,7 +50,13 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     }
 
     let stability = options.config.stability.into();
-    let diagnostics = app::redact_messages(app::check(stability, &files));
+    let queries = (!options.queries.is_empty()).then(|| read_queries(&options.queries));
+    let queries = match queries.transpose() {
+        Ok(files) => files.map(|files| files.queries),
+        Err(reason) => return fail(reason),
+    };
+    let diagnostics = app::check_with_queries(stability, &files, queries.as_ref());
+    let diagnostics = app::redact_messages(diagnostics);
     let format_hint = sources.format_hint();
     let text = match options.output {
         // Every line of a file in another format is a syntax error; one is enough.

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use aggregate::Aggregation;
 use protos::prometheus::{Labels, NAME, SeriesView};
+use query_needs::{
+    AggregationChange, QuerySet, SeriesChange, ValueSet, format_aggregation_rule, format_warnings,
+};
 use serde::{Deserialize, Serialize};
-use syntax::pattern::quote;
 
-use super::{DistinctCount, breakdown::series_id, rule::string_literal};
+use super::{DistinctCount, breakdown::series_id};
 
 /// Labels that identify a process. They are removed together, because any one of them would keep
 /// the series apart.
@@ -212,12 +215,14 @@ impl LabelRemoval {
 
 /// The savings of metric families. The series of a classic histogram are one family.
 #[derive(Debug, Default)]
-pub struct FamilySavings {
+pub struct FamilySavings<'q> {
+    /// The queries whose results no proposal may change.
+    queries: Option<&'q QuerySet>,
     families: BTreeMap<String, LabelSavings>,
     classic_histograms: BTreeSet<String>,
 }
 
-impl FamilySavings {
+impl<'q> FamilySavings<'q> {
     /// Groups metrics, each with its name.
     pub fn new<'a>(metrics: impl Iterator<Item = (&'a str, &'a LabelSavings)> + Clone) -> Self {
         // Many gauges end in `_count`, so that suffix alone proves nothing.
@@ -239,16 +244,26 @@ impl FamilySavings {
         savings
     }
 
+    /// Proposes only rules that the `queries` allow, and none for a metric that `has_rule`.
+    #[must_use]
+    pub fn restricted(
+        mut self,
+        queries: Option<&'q QuerySet>,
+        has_rule: impl Fn(&str) -> bool,
+    ) -> Self {
+        let mut taken = Vec::from_iter(self.families.keys().cloned());
+        taken.retain(|family| self.names_of(family).iter().any(|name| has_rule(name)));
+        for family in taken {
+            self.families.remove(&family);
+        }
+        Self { queries, ..self }
+    }
+
     /// The rule that saves the most series of a metric.
     pub fn propose_for_metric(&self, name: &str) -> Option<AggregationProposal> {
         let family = self.family_of(name);
-        let best = self
-            .families
-            .get(family)?
-            .candidates
-            .values()
-            .max_by_key(|removal| removal.saving())?;
-        self.propose(vec![(family, best)])
+        let removals = self.families.get(family)?.candidates.values();
+        self.propose(removals.map(|removal| (family, removal)).collect(), 1)
     }
 
     /// Rules for the metrics in which a label costs the most series.
@@ -260,27 +275,30 @@ impl FamilySavings {
                 .contains(label)
                 .then_some((family.as_str(), removal))
         });
-        self.propose(removals.collect())
+        self.propose(removals.collect(), RULES_MAX)
     }
 
-    fn propose(&self, mut removals: Vec<(&str, &LabelRemoval)>) -> Option<AggregationProposal> {
+    fn propose(
+        &self,
+        mut removals: Vec<(&str, &LabelRemoval)>,
+        rules_max: usize,
+    ) -> Option<AggregationProposal> {
         removals.retain(|(family, removal)| removal.saving() > 0 && self.is_additive(family));
         removals.sort_by_key(|(_, removal)| std::cmp::Reverse(removal.saving()));
-        removals.truncate(RULES_MAX);
 
-        let rules: Vec<_> = removals
-            .iter()
-            .map(|(family, removal)| self.format_rule(family, &removal.labels))
-            .collect();
+        let allowed = removals.into_iter().filter_map(|(family, removal)| {
+            Some((self.format_rule(family, &removal.labels)?, removal))
+        });
+        let (rules, removals): (Vec<_>, Vec<_>) = allowed.take(rules_max).unzip();
         (!rules.is_empty()).then(|| AggregationProposal {
             rules: rules.join("\n\n"),
             inputs: removals
                 .iter()
-                .map(|(_, removal)| removal.inputs.estimate())
+                .map(|removal| removal.inputs.estimate())
                 .sum(),
             outputs: removals
                 .iter()
-                .map(|(_, removal)| removal.outputs.estimate())
+                .map(|removal| removal.outputs.estimate())
                 .sum(),
         })
     }
@@ -311,28 +329,45 @@ impl FamilySavings {
                 .any(|word| NON_ADDITIVE_WORDS.contains(&word))
     }
 
-    fn format_rule(&self, family: &str, labels: &BTreeSet<String>) -> String {
-        let is_histogram = self.is_histogram(family);
-        let selector = if is_histogram {
-            let pattern = format!("{}({})?", quote(family), HISTOGRAM_SUFFIXES.join("|"));
-            format!("{{__name__=~{}}}", string_literal(&pattern))
-        } else {
-            format!("{{__name__={}}}", string_literal(family))
-        };
-        let metric_type = if is_histogram {
-            "\"histogram\""
+    fn names_of(&self, family: &str) -> Vec<String> {
+        let suffixes = HISTOGRAM_SUFFIXES
+            .iter()
+            .filter(|_| self.is_histogram(family));
+        let members = suffixes.map(|suffix| format!("{family}{suffix}"));
+        [family.to_owned()].into_iter().chain(members).collect()
+    }
+
+    /// Returns `None` if the queries allow no rule that removes `labels`.
+    fn format_rule(&self, family: &str, labels: &BTreeSet<String>) -> Option<String> {
+        use Aggregation::{Counter, Histogram, Max, Min, Sum};
+
+        let (names, labels) = (
+            self.names_of(family),
+            Vec::from_iter(labels.iter().cloned()),
+        );
+        let candidates: &[Aggregation] = if self.is_histogram(family) {
+            &[Histogram]
         } else if family.ends_with("_total") {
-            "\"counter\""
+            &[Counter]
         } else {
-            "\"gauge\" // Use \"counter\" if you query it with rate()."
+            &[Sum, Min, Max, Counter]
         };
 
-        let selector = selector.replace('`', "\\x60");
-        let labels: Vec<_> = labels.iter().map(|label| string_literal(label)).collect();
-        format!(
-            "rule {{\n\tmatch   = `{selector}`\n\ttype    = {metric_type}\n\twithout = [{}]\n}}",
-            labels.join(", ")
-        )
+        let (aggregation, comment) = match self.queries {
+            Some(queries) => {
+                let metrics = ValueSet::of(&names);
+                let aggregation = queries.find_aggregation(&metrics, candidates, &labels)?;
+                let change = AggregationChange::with_defaults(&metrics, aggregation, &labels);
+                let warnings = queries.find_conflicts(&SeriesChange::Aggregate(change));
+                (aggregation, format_warnings(&warnings))
+            }
+            None if candidates[0] == Sum => (
+                Sum,
+                "// Use the type \"counter\" if you query it with rate().\n".to_owned(),
+            ),
+            None => (candidates[0], String::new()),
+        };
+        Some(comment + &format_aggregation_rule(&names, aggregation, &labels, &[]))
     }
 }
 

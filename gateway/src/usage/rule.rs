@@ -1,5 +1,6 @@
 //! Generates configuration rules that drop a usage group.
 
+use query_needs::string_literal;
 use syntax::pattern::quote;
 
 use super::{DataModel, UsageDimension, UsageKey};
@@ -122,11 +123,6 @@ pub fn rule(key: &UsageKey) -> Option<SuggestedRule> {
         }
         (DataModel::Loki | DataModel::Pyroscope, UsageDimension::Metric) => None,
     }
-}
-
-/// Quotes a string in a way that is valid in both Alloy syntax and OTTL.
-pub(super) fn string_literal(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]

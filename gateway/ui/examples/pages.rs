@@ -78,6 +78,7 @@ fn cost_page() -> CostPage {
 
     CostPage {
         budgets: ui::BudgetTable::default(),
+        query_check: ui::QueryCheck::NoQueries,
         destinations: vec![
             "loki.write.default".into(),
             "otelcol.exporter.awss3.archive".into(),

@@ -29,6 +29,57 @@ pub struct CostPage {
     pub parts: Vec<CostTable>,
     /// The current state of the log budgets, whatever the time range.
     pub budgets: BudgetTable,
+    /// Whether the rules were checked against queries.
+    pub query_check: QueryCheck,
+}
+
+/// Whether the suggested rules were checked against the queries of `--queries`.
+#[derive(Clone, Debug, Default)]
+pub enum QueryCheck {
+    /// The node was given no queries.
+    #[default]
+    NoQueries,
+    /// The queries cannot be read, for this reason.
+    Failed(String),
+    /// The rules for Prometheus series were checked.
+    Checked {
+        /// The number of queries.
+        queries: usize,
+        /// A message for each query that could not be read as written.
+        doubts: Vec<String>,
+    },
+}
+
+impl QueryCheck {
+    fn render(&self) -> Markup {
+        /// The most doubts that are listed.
+        const DOUBTS_MAX: usize = 20;
+
+        html! {
+            @match self {
+                Self::NoQueries => p.note {
+                    "The suggested rules are unchecked, so they can break a dashboard or an alert. To check them, start this node with "
+                    code { "--queries" } "."
+                },
+                Self::Failed(reason) => p.note {
+                    "The suggested rules are unchecked, because " code { "--queries" } " cannot be read: " (reason)
+                },
+                Self::Checked { queries, doubts } => {
+                    p.note {
+                        "The aggregation rules, and the rules that drop a Prometheus metric, were checked against "
+                        (units::whole(*queries as u64)) @if *queries == 1 { " query" } @else { " queries" }
+                        ". The other rules are unchecked."
+                    }
+                    @if !doubts.is_empty() {
+                        details {
+                            summary { "Warnings about the queries: " (units::whole(doubts.len() as u64)) }
+                            @for doubt in doubts.iter().take(DOUBTS_MAX) { p.note { (doubt) } }
+                        }
+                    }
+                },
+            }
+        }
+    }
 }
 
 /// The table for one dimension.
@@ -83,6 +134,8 @@ pub struct CostEntry {
     pub component: Option<String>,
     /// A rule that drops this data.
     pub rule: Option<String>,
+    /// The number of queries that read this metric, and the origin of the first.
+    pub needed_by: Option<(usize, String)>,
     /// Rules that keep the totals of this data in fewer series.
     pub aggregation: Option<AggregationRules>,
 }
@@ -115,6 +168,7 @@ impl CostPage {
                     " in the last " (units::duration(self.lasted))
                     ". Sizes are uncompressed. Rates cover the last 90 seconds, or a longer scrape interval. Where figures are estimated, counts of series and values include only the sampled batches, so they can be too low."
                 }
+                (self.query_check.render())
                 (self.selection.order_links())
             }
             @for part in &self.parts { (part.table(&self.selection)) }
@@ -180,6 +234,12 @@ impl CostEntry {
                                 ". Add to " code { "prometheus.aggregate" } " before the destination:"
                             }
                             pre.code { (rules.text) }
+                        }
+                    }
+                    @if let Some((queries, origin)) = &self.needed_by {
+                        details {
+                            summary { "Read by " (units::whole(*queries as u64)) @if *queries == 1 { " query" } @else { " queries" } }
+                            p.note { "It cannot be dropped. The first query is in " (origin) "." }
                         }
                     }
                     @if let (Some(component), Some(rule)) = (&self.component, &self.rule) {
@@ -249,6 +309,7 @@ mod tests {
             "last 30 min",
             "(unnamed)",
             "and 3 more",
+            "rules are unchecked",
         ] {
             assert!(page.contains(expected), "{expected}: {page}");
         }

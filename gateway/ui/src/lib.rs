@@ -49,7 +49,9 @@ pub use cluster::{ClusterPage, MemberRow};
 pub use completion::{Completion, Completions};
 pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 pub use component_members::{ComponentMembers, MemberHealth};
-pub use cost::{ALL_DESTINATIONS, AggregationRules, CostBasis, CostEntry, CostPage, CostTable};
+pub use cost::{
+    ALL_DESTINATIONS, AggregationRules, CostBasis, CostEntry, CostPage, CostTable, QueryCheck,
+};
 pub use dead_letters::{DeadLetterList, DeadLetterRow, DeadLetterSection, describe_partly_stored};
 pub use fleet::{EdgeRow, FleetPage, RevisionRow};
 pub use frame::{PageContext, StaticAsset, assets};

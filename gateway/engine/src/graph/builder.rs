@@ -321,7 +321,7 @@ impl<'a> GraphBuilder<'a> {
     }
 
     /// The names visible to a node's expressions.
-    fn scope(&self, node: &PlannedNode) -> NodeScope {
+    pub(super) fn scope(&self, node: &PlannedNode) -> NodeScope {
         let value = |id: &Arc<str>| self.exports.get(id).cloned().unwrap_or(Value::Unknown);
         let exports = node.references.iter();
         let exports = exports.map(|reference| (reference.name.clone(), value(&reference.id)));

@@ -5,6 +5,7 @@ mod data_files;
 mod detail;
 mod draining;
 mod follow;
+mod inspect;
 mod listeners;
 mod load;
 mod readers;
@@ -30,6 +31,7 @@ use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
 pub(super) use follow::expression_scope;
+pub use inspect::InspectedComponent;
 pub use listeners::BindPolicy;
 pub use load::ReloadSummary;
 pub(super) use revisions::RevisionLoader;
@@ -38,7 +40,6 @@ pub use view::{NodeKind, NodeView};
 
 use super::{
     ComponentPort, ComponentRegistry, Stability, TestMode, TestRole,
-    builder::GraphBuilder,
     export::{ExportPublisher, PublishedExports},
     metrics::EngineMetrics,
     node::GraphNode,
@@ -204,14 +205,7 @@ impl Engine {
         library: &Library,
         files: &[SourceFile],
     ) -> Diagnostics {
-        let settings = PlanSettings {
-            registry: registry.into(),
-            stability,
-            library: library.clone(),
-        };
-        let mut builder = GraphBuilder::new(&settings, None);
-        builder.root("", files);
-        builder.diagnostics
+        Self::inspect(registry.into(), stability, library, files, &mut |_| {})
     }
 
     /// Waits, with a timeout, until every component has started or failed. One that waits for its

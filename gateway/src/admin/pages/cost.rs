@@ -3,14 +3,18 @@
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
+use aggregate::RuleSet;
 use axum::{extract::Query, response::Response};
+use prometheus_pipeline::aggregate::find_running_rules;
+use query_needs::{QuerySet, SeriesChange, ValueSet};
 use serde::{Deserialize, Serialize};
 use ui::{
     ALL_DESTINATIONS, AggregationRules, BudgetTable, CostBasis, CostEntry, CostOrder, CostPage,
-    CostTable, PageSelection, Pagination,
+    CostTable, PageSelection, Pagination, QueryCheck,
 };
 
 use super::{PageRequest, log_budgets};
@@ -130,11 +134,70 @@ pub(super) async fn page(
 
     let nodes = query_selected(&request.app, &query(filter), &mut selection).await;
     let has_patterns = request.app.services().live_debugging().is_allowed();
+    let files = request.app.queries().get().await;
+    let (queries, query_check) = match &files {
+        None => (None, QueryCheck::NoQueries),
+        Some(Err(error)) => (None, QueryCheck::Failed(redact::text(error).to_string())),
+        Some(Ok(files)) => {
+            let check = QueryCheck::Checked {
+                queries: files.queries.queries().len(),
+                doubts: files.doubts.clone(),
+            };
+            (Some(&files.queries), check)
+        }
+    };
+    let limits = ProposalLimits {
+        queries,
+        running_rules: list_running_rules(&request.app).await,
+    };
     let page = CostPage {
         shown,
-        ..merge_costs(nodes.into_values().collect(), selection, has_patterns)
+        query_check,
+        ..merge_costs(
+            nodes.into_values().collect(),
+            selection,
+            has_patterns,
+            &limits,
+        )
     };
     request.respond(page.render(&request.frame))
+}
+
+/// What the suggested rules must respect.
+#[derive(Default)]
+struct ProposalLimits<'a> {
+    queries: Option<&'a QuerySet>,
+    running_rules: Vec<Arc<RuleSet>>,
+}
+
+impl ProposalLimits<'_> {
+    /// Replaces the drop rule of a Prometheus metric with the first query that reads it, if any.
+    fn check_drop_rule(&self, kind: TableKind, entry: &mut CostEntry) {
+        let is_series = entry.component.as_deref() == Some("prometheus.relabel");
+        let Some(queries) = self
+            .queries
+            .filter(|_| kind == TableKind::Metrics && is_series)
+        else {
+            return;
+        };
+        let conflicts = queries.find_conflicts(&SeriesChange::Drop(ValueSet::of([&entry.name])));
+        entry.needed_by = (conflicts.first()).map(|it| (conflicts.len(), it.query.origin.clone()));
+        entry.rule.take_if(|_| !conflicts.is_empty());
+    }
+}
+
+async fn list_running_rules(app: &App) -> Vec<Arc<RuleSet>> {
+    let mut rules = Vec::new();
+    for view in app.components().await {
+        if view.name == "prometheus.aggregate" {
+            rules.extend(
+                app.port(&view.id)
+                    .await
+                    .and_then(|it| find_running_rules(&it)),
+            );
+        }
+    }
+    rules
 }
 
 /// Returns the destination that is sent the most bytes, by signal.
@@ -264,7 +327,12 @@ fn sort_rows(
     rows.into_iter()
 }
 
-fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns: bool) -> CostPage {
+fn merge_costs(
+    mut nodes: Vec<NodeCost>,
+    selection: PageSelection,
+    has_patterns: bool,
+    limits: &ProposalLimits<'_>,
+) -> CostPage {
     let budgets = nodes
         .iter_mut()
         .map(|node| std::mem::take(&mut node.budgets));
@@ -294,6 +362,13 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
     let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
     let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
+    let has_rule = |name: &str| {
+        limits
+            .running_rules
+            .iter()
+            .any(|it| it.consumes_metric(name))
+    };
+    let savings = savings.restricted(limits.queries, has_rule);
     // A later page shows only its table and the totals.
     let later = later_page(&selection);
     if let Some((title, _)) = &later {
@@ -321,10 +396,14 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
             pages,
             spenders: pages
                 .select(sort_rows(rows, selection.sort))
-                .map(|(key, sum)| CostEntry {
-                    aggregation: propose_aggregation(&savings, kind, &key),
-                    basis: basis_of(&sum, lasted),
-                    ..cost_entry(key, &sum, whole)
+                .map(|(key, sum)| {
+                    let mut entry = CostEntry {
+                        aggregation: propose_aggregation(&savings, kind, &key),
+                        basis: basis_of(&sum, lasted),
+                        ..cost_entry(key, &sum, whole)
+                    };
+                    limits.check_drop_rule(kind, &mut entry);
+                    entry
                 })
                 .collect(),
         }
@@ -334,6 +413,7 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
         lasted,
         destinations: destinations.into_iter().collect(),
         shown: Vec::new(),
+        query_check: QueryCheck::NoQueries,
         parts: parts.collect(),
         budgets,
         selection,
@@ -341,7 +421,7 @@ fn merge_costs(mut nodes: Vec<NodeCost>, selection: PageSelection, has_patterns:
 }
 
 fn propose_aggregation(
-    savings: &FamilySavings,
+    savings: &FamilySavings<'_>,
     kind: TableKind,
     key: &RowKey,
 ) -> Option<AggregationRules> {
@@ -413,7 +493,7 @@ mod tests {
             page: Some(3),
             ..PageSelection::default()
         };
-        let page = merge_costs(vec![node], selection, false);
+        let page = merge_costs(vec![node], selection, false, &ProposalLimits::default());
         let names = page.parts[0]
             .spenders
             .iter()
@@ -468,6 +548,7 @@ mod tests {
                     ..PageSelection::default()
                 },
                 false,
+                &ProposalLimits::default(),
             );
             let first = &page.parts[0].spenders[0];
             assert_eq!((first.name.as_str(), first.share), expected);

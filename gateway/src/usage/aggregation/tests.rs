@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Measures metrics that have ten pods with two routes each.
-fn measure_metrics(names: &[&str]) -> FamilySavings {
+fn measure_metrics(names: &[&str]) -> FamilySavings<'static> {
     let mut writer = SeriesWriter::new();
     for name in names {
         for series in 0..20 {
@@ -96,4 +96,25 @@ fn only_metrics_with_a_meaningful_sum_are_proposed() {
             "{name}"
         );
     }
+}
+
+#[test]
+fn proposals_spare_the_queries_and_the_metrics_that_have_a_rule() {
+    let mut queries = QuerySet::default();
+    let rules = "- expr: sum by (pod) (rate(a_total[5m])) + b_total + max(depth)";
+    queries.read("rules.yaml", rules).unwrap();
+    let savings = measure_metrics(&[
+        "a_total",
+        "b_total",
+        "depth",
+        "latency_sum",
+        "latency_count",
+    ]);
+    let savings = savings.restricted(Some(&queries), |name| name == "latency_sum");
+
+    let rule = |name| savings.propose_for_metric(name).map(|it| it.rules);
+    assert!(rule("a_total").unwrap().contains(r#"without = ["route"]"#));
+    assert!(rule("depth").unwrap().contains(r#"function = "max""#));
+    assert_eq!([rule("b_total"), rule("latency_count")], [None, None]);
+    assert_eq!(savings.propose_for_label("pod").unwrap().inputs, 20);
 }

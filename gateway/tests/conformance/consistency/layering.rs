@@ -90,6 +90,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("selector", &["relabel"]),
     ("label_sets", &["batch", "batch_items", "graph", "selector"]),
     ("usage", &["batch", "graph"]),
+    ("query_check", &["graph", "relabel"]),
     (
         "app",
         &[
@@ -101,6 +102,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "label_sets",
             "ledger",
             "net",
+            "query_check",
             "registry",
             "services",
             "source_map",
@@ -150,6 +152,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ingest",
             "lsp",
             "net",
+            "query_check",
             "reference",
             "registry",
             "services",

@@ -58,7 +58,10 @@ use parking_lot::Mutex;
 use support::{clock, recent_series::RecentSeries};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{arguments::Arguments, prediction::find_consuming_rule};
+pub use self::{
+    arguments::{AggregationSettings, Arguments, decode_rule},
+    prediction::{find_consuming_rule, find_running_rules},
+};
 use self::{
     census::RuleCensus, continuity::Continuity, input::EntryQueues, metrics::AggregateMetrics,
     presence::Presence, transfer::GroupTransfer, transition::RuleTransition, worker::TenantWorker,

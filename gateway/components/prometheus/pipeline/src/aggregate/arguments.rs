@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use aggregate::{Aggregation, Grouping, Rule, RuleSet, Timing};
-use engine::graph::{ComponentError, ErrorContext};
+use engine::graph::{ComponentError, ErrorContext, InspectedComponent};
 use protos::prometheus::NAME;
 use support::{ArgumentError, sharding::ClusteringBlock};
+use syntax::ast::{Block, Statement};
 
 use super::selector::parse_selector;
 use crate::MetricsReceiver;
@@ -20,21 +21,8 @@ pub struct Arguments {
     /// Receivers of the aggregated series, and of the series that no rule consumes.
     #[attr]
     pub(super) forward_to: Vec<MetricsReceiver>,
-    /// Time between the samples of an output series, from `1s` to `1h`.
-    #[attr(default = "1m")]
-    interval: Duration,
-    /// How long a window waits for samples after its end, from `1s` to `1h`. It must cover the time
-    /// from a scrape to its arrival at the node that aggregates it.
-    #[attr(default = "30s")]
-    delay: Duration,
-    /// How long the last value of an idle counter or histogram is kept, from `10m` to `168h`. The
-    /// increase during a longer gap is not counted.
-    #[attr(default = "1h")]
-    baseline_expiry: Duration,
-    /// The label that distinguishes the replicas of an HA pair, such as `__replica__`. It is removed
-    /// from matched series, and their samples count once.
-    #[attr(default)]
-    replica_label: String,
+    #[squash]
+    settings: AggregationSettings,
     /// Aggregation rules. The first matching rule without `keep_input` consumes a series.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
@@ -42,6 +30,42 @@ pub struct Arguments {
     /// is omitted. Disable it only if no two nodes can produce the same output series.
     #[block]
     clustering: Option<ClusteringBlock>,
+}
+
+/// The settings that apply to all rules.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct AggregationSettings {
+    /// Time between the samples of an output series, from `1s` to `1h`.
+    #[attr(default = "1m")]
+    pub interval: Duration,
+    /// How long a window waits for samples after its end, from `1s` to `1h`. It must cover the time
+    /// from a scrape to its arrival at the node that aggregates it.
+    #[attr(default = "30s")]
+    pub delay: Duration,
+    /// How long the last value of an idle counter or histogram is kept, from `10m` to `168h`. The
+    /// increase during a longer gap is not counted.
+    #[attr(default = "1h")]
+    baseline_expiry: Duration,
+    /// The label that distinguishes the replicas of an HA pair, such as `__replica__`. It is removed
+    /// from matched series, and their samples count once.
+    #[attr(default)]
+    pub replica_label: String,
+}
+
+impl AggregationSettings {
+    /// Returns `None` if they are not known during validation. The outputs need not be known.
+    pub fn decode(component: &InspectedComponent<'_>) -> Option<Self> {
+        let mut block = component.block.clone();
+        block.body.statements.retain(
+            |statement| matches!(statement, Statement::Attribute(it) if it.name.text != "forward_to"),
+        );
+        component.decode(&block)
+    }
+}
+
+/// Returns the rule of a `rule` block, unless it is invalid or not known during validation.
+pub fn decode_rule(component: &InspectedComponent<'_>, block: &Block) -> Option<Rule> {
+    component.decode::<RuleBlock>(block)?.compile().ok()
 }
 
 /// Selects series and combines those that have the same remaining labels.
@@ -101,12 +125,17 @@ enum GaugeFunction {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        for (name, duration) in [("interval", self.interval), ("delay", self.delay)] {
+        for (name, duration) in [
+            ("interval", self.settings.interval),
+            ("delay", self.settings.delay),
+        ] {
             if !(Duration::from_secs(1)..=Duration::from_hours(1)).contains(&duration) {
                 return Err(ArgumentError::new(name, "must be between 1s and 1h"));
             }
         }
-        if !(Duration::from_mins(10)..=Duration::from_hours(168)).contains(&self.baseline_expiry) {
+        if !(Duration::from_mins(10)..=Duration::from_hours(168))
+            .contains(&self.settings.baseline_expiry)
+        {
             return Err(ArgumentError::new(
                 "baseline_expiry",
                 "must be between 10m and 168h",
@@ -126,7 +155,7 @@ impl Arguments {
             }
         }
 
-        let replica = &self.replica_label;
+        let replica = &self.settings.replica_label;
         let is_kept = self
             .rules
             .iter()
@@ -145,9 +174,9 @@ impl Arguments {
 
     pub(super) fn timing(&self) -> Timing {
         Timing {
-            interval: self.interval.as_millis() as i64,
-            delay: self.delay.as_millis() as i64,
-            baseline_expiry: self.baseline_expiry.as_millis() as i64,
+            interval: self.settings.interval.as_millis() as i64,
+            delay: self.settings.delay.as_millis() as i64,
+            baseline_expiry: self.settings.baseline_expiry.as_millis() as i64,
         }
     }
 
@@ -157,7 +186,8 @@ impl Arguments {
             .iter()
             .map(RuleBlock::compile)
             .collect::<Result<_, _>>()?;
-        RuleSet::new(rules, self.replica_label.clone()).context("failed to compile the selectors")
+        RuleSet::new(rules, self.settings.replica_label.clone())
+            .context("failed to compile the selectors")
     }
 }
 

@@ -1,6 +1,8 @@
 //! Shows what the running rules do with a series, without aggregating it.
 
-use aggregate::SplitHistory;
+use std::sync::Arc;
+
+use aggregate::{RuleSet, SplitHistory};
 use engine::{batch::Labels, graph::ComponentPort};
 use protos::{
     prometheus::{LabelSet, series},
@@ -14,6 +16,13 @@ const SERIES_FIELD: u32 = 1;
 const SAMPLE_FIELD: u32 = 2;
 const HISTOGRAM_FIELD: u32 = 4;
 
+/// Returns the rules of the component behind `port`, if it aggregates.
+pub fn find_running_rules(port: &ComponentPort) -> Option<Arc<RuleSet>> {
+    let state = port.find_reload_state::<ReloadState>()?;
+    let component = state.running.lock().upgrade()?;
+    Some(component.rules.clone())
+}
+
 /// Returns the position of the rule that consumes a series, and the labels of its output. Returns
 /// `None` if the component behind `port` forwards the series.
 pub fn find_consuming_rule(
@@ -22,8 +31,7 @@ pub fn find_consuming_rule(
     labels: &Labels,
     is_native_histogram: bool,
 ) -> Option<(usize, Labels)> {
-    let state = port.find_reload_state::<ReloadState>()?;
-    let component = state.running.lock().upgrade()?;
+    let rules = find_running_rules(port)?;
 
     let mut message = Vec::new();
     let mut set = LabelSet::from_iter(labels.iter());
@@ -37,7 +45,6 @@ pub fn find_consuming_rule(
     let mut request = Vec::new();
     write::bytes(&mut request, SERIES_FIELD, &message);
 
-    let rules = &component.rules;
     let split = rules.split(tenant, &request, 0, &SplitHistory::default())?;
     // Earlier entries belong to rules with `keep_input`.
     let entry = series(&split.entries.body)
