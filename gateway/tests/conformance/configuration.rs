@@ -22,6 +22,7 @@ mod log_agents;
 mod metricstransform;
 mod overflow;
 mod prometheus_pull;
+mod queries;
 mod receiver_templates;
 mod recording_backend;
 mod testing;
