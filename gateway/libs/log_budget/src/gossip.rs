@@ -2,10 +2,11 @@
 //!
 //! A report is a list of keys and numbers, which the receiver adds up over all peers. For each
 //! budget it names the largest services, as fractions of the budget, and gives the sum of the
-//! others. Under a second key, it repeats the parts that arrive late, by their lag. Whatever a
-//! report omits counts as no demand, so that more is kept.
+//! others. Under a second key, it repeats the parts that arrive late, by their lag. Under a third,
+//! it gives the bytes that were kept during a flood, by period. Whatever a report omits counts as
+//! nothing, so that more is kept.
 
-use std::collections::HashMap;
+use std::{cmp::Reverse, collections::HashMap};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,6 +18,9 @@ const BUDGET_MARK: u64 = 1 << 63;
 
 /// Inverted in the keys of late demand, in which the lag takes the place of the service.
 const LATE_MARK: u64 = 1 << 62;
+
+/// Inverted in the keys of kept bytes, in which the period takes the place of the service.
+const SPENDING_MARK: u64 = 1 << 61;
 
 /// The resolution of a lag. A lower one counts as none.
 pub(crate) const LAG_STEP_SECONDS: i64 = 8;
@@ -67,6 +71,7 @@ impl PeerReports {
             services,
             rest_sum,
             late: self.0.remove(&(budget.0 ^ LATE_MARK)).unwrap_or_default(),
+            spending: (self.0.remove(&(budget.0 ^ SPENDING_MARK))).unwrap_or_default(),
         }
     }
 }
@@ -79,6 +84,8 @@ pub struct PeerDemand {
     rest_sum: f64,
     /// The parts of both that arrive late, by the steps of their lag.
     late: HashMap<u64, f64>,
+    /// The kept bytes in seconds of the budget, by the lowest bits of their period.
+    spending: HashMap<u64, f64>,
 }
 
 impl PeerDemand {
@@ -87,6 +94,14 @@ impl PeerDemand {
             .get(&service_key(service))
             .copied()
             .unwrap_or_default()
+    }
+
+    /// The kept bytes by period. That of a peer whose clock is ahead is taken for a very old one.
+    pub(crate) fn spending(&self, current: i64) -> impl Iterator<Item = (i64, f64)> {
+        self.spending.iter().map(move |(bits, sum)| {
+            let age = current.cast_unsigned().wrapping_sub(*bits) & SERVICE_MASK;
+            (current - age.cast_signed(), *sum)
+        })
     }
 
     /// The whole demand, by the seconds that it is late.
@@ -118,6 +133,8 @@ impl ServiceDemand {
 #[derive(Debug, Default)]
 pub struct NodeDemand {
     services: Vec<ServiceDemand>,
+    /// The period, the key and the amount.
+    spending: Vec<(i64, u64, f64)>,
 }
 
 impl NodeDemand {
@@ -128,6 +145,11 @@ impl NodeDemand {
             late_key: (steps > 0).then(|| (budget.0 ^ LATE_MARK) | steps.min(SERVICE_MASK)),
             fraction,
         });
+    }
+
+    pub(crate) fn add_spending(&mut self, budget: BudgetKey, period: i64, amount: f64) {
+        let key = (budget.0 ^ SPENDING_MARK) | (period.cast_unsigned() & SERVICE_MASK);
+        self.spending.push((period, key, amount));
     }
 
     /// Returns a report of at most `entries` entries. It omits a budget of which all services
@@ -158,7 +180,11 @@ impl NodeDemand {
         );
 
         let named = named.iter().map(|service| (service.key, service.fraction));
-        named.chain(rests).chain(late).collect()
+        let mut spending = self.spending;
+        spending.sort_by_key(|(period, key, _)| (Reverse(*period), *key));
+        let spending = spending.into_iter().map(|(_, key, amount)| (key, amount));
+        let report = named.chain(rests).chain(late).chain(spending);
+        report.take(entries).collect()
     }
 }
 

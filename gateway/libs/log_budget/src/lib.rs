@@ -21,6 +21,7 @@ mod seconds;
 mod selection;
 mod service_rates;
 mod snapshot;
+mod spending;
 mod tally;
 mod tenant;
 #[cfg(test)]

@@ -166,6 +166,7 @@ impl ServiceRates {
             fraction: level / total,
             share: level * part,
             level,
+            remaining_part: 1.0,
         })
     }
 }

@@ -17,6 +17,9 @@ pub(crate) struct ServiceAllowance {
     pub(crate) share: f64,
     /// The whole share. A node can get all lines of a second, whatever its average part is.
     pub(crate) level: f64,
+    /// The part of `share` that other nodes have not spent on the same seconds. Only the heaviest
+    /// patterns bear the rest.
+    pub(crate) remaining_part: f64,
 }
 
 /// Consecutive lines of one service and second.
@@ -37,6 +40,8 @@ pub(crate) struct LineRun {
     pub(crate) received: f64,
     /// The bytes by which they lowered the service's balance.
     pub(crate) spent: f64,
+    /// The seconds of the budget that were booked as kept.
+    pub(crate) booked: f64,
 }
 
 impl LineRun {
@@ -116,6 +121,7 @@ impl LineTally {
                 allowance: None,
                 received: 0.0,
                 spent: 0.0,
+                booked: 0.0,
             }),
         }
     }

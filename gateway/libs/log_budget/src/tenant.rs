@@ -18,6 +18,7 @@ use crate::{
     selection::LineSelector,
     service_rates::ServiceRates,
     snapshot::heaviest_patterns,
+    spending::{BudgetSpending, period_of},
     tally::{LineRun, ServiceAllowance},
     thinning::ServiceThinning,
 };
@@ -77,6 +78,7 @@ pub struct TenantBudget {
     now: i64,
     services: HashMap<u64, Box<ServiceState>>,
     bucket: TokenBucket,
+    spending: BudgetSpending,
     arrived_bytes: WindowRing,
     peers: PeerDemand,
     /// The last second in which the peers' demand was charged to the bucket.
@@ -101,6 +103,7 @@ impl TenantBudget {
             now,
             services: HashMap::new(),
             bucket: TokenBucket::default(),
+            spending: BudgetSpending::default(),
             arrived_bytes: WindowRing::default(),
             peers: PeerDemand::default(),
             peers_charged_at: 0,
@@ -144,8 +147,14 @@ impl TenantBudget {
 
         self.bucket.merge_excess(self.now);
         for run in &mut tally.runs {
-            if self.bucket.is_excess(run.second, self.now) {
+            if self.bucket.is_excess(run.second, self.now)
+                || self.spending.is_excess_on_peers(run.second)
+            {
                 run.allowance = self.find_allowance(run);
+                if run.allowance.is_none() {
+                    run.booked = run.bytes as f64 / budget;
+                    self.spending.add(run.second, run.booked);
+                }
             }
             self.add_whole_bytes(run, run.bytes as f64);
         }
@@ -225,9 +234,11 @@ impl TenantBudget {
         let level = self.level();
         let service = self.services.get_mut(&run.service)?;
         let on_peers = self.peers.of_service(run.service) * self.budget;
-        let allowance = service
+        let mut allowance = service
             .rates
             .find_allowance(run, self.now, level, on_peers)?;
+        allowance.remaining_part =
+            (self.spending).remaining_part(run.second, allowance.share / self.budget);
         // Without memory for the patterns, more is kept.
         if service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {
             return None;
@@ -323,6 +334,9 @@ impl TenantBudget {
                 thinning.repay_burst(run.second, whole, allowance, &mut self.memory);
                 let own = thinning.receive_share(run, allowance, &mut self.memory);
                 run.spent += thinning.decide(own, self.budget, lines, selector, verdicts);
+                // Lines that match `keep` count only up to the share of their service.
+                run.booked = (run.received + run.spent) / self.budget;
+                self.spending.add(run.second, run.booked);
                 let outcomes = lines.iter().zip(verdicts);
                 for (line, _) in outcomes.filter(|(_, verdict)| **verdict == Verdict::Overflow) {
                     excess_lines += 1;
@@ -347,6 +361,7 @@ impl TenantBudget {
         for run in &tally.runs {
             self.add_bytes(run, tally.arrival, -(run.bytes as f64));
             self.add_whole_bytes(run, -(run.bytes as f64));
+            self.spending.add(run.second, -run.booked);
             let service = self.services.get_mut(&run.service);
             if let Some(thinning) = service.and_then(|service| service.thinning.as_mut()) {
                 thinning.refund(run, &mut self.memory);
@@ -361,6 +376,9 @@ impl TenantBudget {
         self.advance(now);
         self.peers = peers;
         self.level = None;
+        for (period, sum) in self.peers.spending(period_of(self.now)) {
+            self.spending.observe_peers(period, sum);
+        }
 
         if std::mem::replace(&mut self.peers_charged_at, self.now) < self.now {
             for (lag, fraction) in self.peers.by_lag() {
@@ -384,6 +402,9 @@ impl TenantBudget {
             if demand > 0.0 {
                 own.add(key, *hash, lag, demand / self.budget);
             }
+        }
+        for (period, amount) in self.spending.report(self.now) {
+            own.add_spending(key, period, amount);
         }
     }
 

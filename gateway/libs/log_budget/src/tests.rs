@@ -205,7 +205,8 @@ fn senders_that_take_the_nodes_in_turn_count_once() {
 
 #[test]
 fn senders_that_flush_to_random_nodes_share_the_budget() {
-    for interval in [1, 10] {
+    // More is kept if a sender reaches each node less than once a minute.
+    for (interval, tolerance) in [(10, 0.05), (30, 0.15)] {
         let senders = (0..6).map(|index| {
             let route = move |second: i64| {
                 let hash = xxh3_64_with_seed(&second.to_le_bytes(), index);
@@ -216,8 +217,8 @@ fn senders_that_flush_to_random_nodes_share_the_budget() {
             sender.every(interval).with_phase(phase).routed(route)
         });
         let mut cluster = SimulatedCluster::new(3, senders.collect());
-        cluster.run(190);
-        assert_near(cluster.kept_budgets(60..180), 1.0, 0.1);
+        cluster.run(450);
+        assert_near(cluster.kept_budgets(120..420), 1.0, tolerance);
     }
 }
 

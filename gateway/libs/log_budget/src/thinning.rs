@@ -27,7 +27,8 @@ const FIRST_LINES_SHARE: f64 = 0.25;
 const FIRST_LINES_BYTES: f64 = 65_536.0;
 
 /// Many services with that burst would exceed a small budget for minutes. They divide one burst,
-/// unless that leaves them less than this many seconds of their share.
+/// unless that leaves them less than this many seconds of their share. A service that is thinned
+/// less gets fewer, because its ceiling lets more of its rare lines pass.
 const FIRST_LINES_SECONDS: f64 = 30.0;
 
 /// The fraction of its share that a service has for other lines, however many match `keep`.
@@ -129,7 +130,7 @@ impl ServiceThinning {
         allowance: ServiceAllowance,
         memory: &mut StateCharge,
     ) -> ServiceAllowance {
-        let allowed = allowance.fraction * run.bytes as f64;
+        let allowed = allowance.remaining_part * allowance.fraction * run.bytes as f64;
         let mut missing = allowed;
         for second in paying_seconds(run) {
             if missing <= 0.0 || second == self.first_second - 1 {
@@ -197,9 +198,13 @@ impl ServiceThinning {
 
         // Within a second, the correction changes only once that second's share is overspent.
         let correction = 1.0 + self.carried.min(self.balance) / (CORRECTION_SECONDS * share);
-        let corrected = self.ceiling * correction.clamp(CORRECTION_RANGE.0, CORRECTION_RANGE.1);
-        let burst = share * (FIRST_LINES_BYTES / budget).max(FIRST_LINES_SECONDS);
-        let first_lines_max = (share * FIRST_LINES_SHARE).max(burst.min(FIRST_LINES_BYTES));
+        let correction = correction.clamp(CORRECTION_RANGE.0, CORRECTION_RANGE.1);
+        let corrected = self.ceiling * correction * allowance.remaining_part;
+        let burst =
+            share * (FIRST_LINES_BYTES / budget).max(FIRST_LINES_SECONDS * (1.0 - fraction));
+        // A node's own share is tiny until the flood has reached it.
+        let first_lines_max =
+            (share * FIRST_LINES_SHARE).max(burst.max(allowance.level).min(FIRST_LINES_BYTES));
 
         let mut spent = 0.0;
         for (line, verdict) in lines.iter().zip(verdicts) {

@@ -160,13 +160,11 @@ fn budget_holds_through_a_rolling_restart_and_a_kill() {
     }
 }
 
-/// Nodes that release the same second of a service at different times each give it a share.
+/// The first two releases reach all nodes at once, before any of them knows of the flood.
 #[test]
-fn service_on_several_nodes_keeps_more_until_the_faults_end() {
+fn budget_holds_through_those_faults_for_a_service_on_several_nodes() {
     for balancer in &BALANCERS[1..] {
         let cluster = run(*balancer, &RESTARTS_AND_KILL);
-        let kept = cluster.kept_budgets(10..END_SECOND);
-        assert!((1.0..1.35).contains(&kept), "{kept}");
-        assert_near(cluster.kept_budgets(112..END_SECOND), 1.0, 0.1);
+        assert_near(cluster.kept_budgets(24..END_SECOND), 1.0, 0.1);
     }
 }

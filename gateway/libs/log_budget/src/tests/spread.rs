@@ -91,6 +91,14 @@ fn spread_cluster<const IS_JSON: bool>() -> SimulatedCluster {
 }
 
 #[test]
+fn first_lines_of_many_services_soon_fit_the_budget() {
+    let mut cluster = spread_cluster::<false>();
+    let budgets = cluster.budget / BUDGET;
+    let kept = measure(&mut cluster, 18, 10) / budgets;
+    assert!((0.5..1.0).contains(&kept), "{kept}");
+}
+
+#[test]
 fn rare_errors_survive_a_flood_with_a_tiny_share_on_each_node() {
     for mut cluster in [spread_cluster::<false>(), spread_cluster::<true>()] {
         let budgets = cluster.budget / BUDGET;

@@ -1,0 +1,58 @@
+//! What the cluster has kept of the periods in which a tenant was over its budget.
+//!
+//! Nodes can process the same seconds minutes apart, for example if one of them crashes while a
+//! sampler holds its lines. Current rates then say nothing about those seconds.
+
+use crate::seconds::{SecondAmounts, SecondRing};
+
+/// Lines are booked by the period of their timestamp. It is part of the protocol between nodes.
+const PERIOD_SECONDS: i64 = 4;
+
+/// The periods that are remembered and reported.
+const PERIODS: usize = 64;
+
+/// The part of its share that a flood has however much the other nodes have kept.
+const SHARE_MIN: f64 = 0.1;
+
+/// The kept bytes by period, in seconds of the budget.
+#[derive(Debug, Default)]
+pub(crate) struct BudgetSpending {
+    own: SecondRing<PERIODS>,
+    on_peers: SecondRing<PERIODS>,
+}
+
+pub(crate) fn period_of(second: i64) -> i64 {
+    second.div_euclid(PERIOD_SECONDS)
+}
+
+impl BudgetSpending {
+    /// `amount` is negative for a refund.
+    pub(crate) fn add(&mut self, second: i64, amount: f64) {
+        self.own.add(period_of(second), amount);
+    }
+
+    /// Keeps the highest sum, because a peer that restarts or leaves stops reporting its part.
+    pub(crate) fn observe_peers(&mut self, period: i64, sum: f64) {
+        let gain = sum - self.on_peers.get(period);
+        self.on_peers.add(period, gain.max(0.0));
+    }
+
+    /// This node's amount in each period.
+    pub(crate) fn report(&self, now: i64) -> impl Iterator<Item = (i64, f64)> {
+        (0..PERIODS as i64)
+            .map(move |age| period_of(now) - age)
+            .map(|period| (period, self.own.get(period)))
+            .filter(|(_, amount)| *amount > 0.0)
+    }
+
+    /// Whether another node has found the period of `second` over the budget.
+    pub(crate) fn is_excess_on_peers(&self, second: i64) -> bool {
+        self.on_peers.get(period_of(second)) > 0.0
+    }
+
+    /// The part of a `share`, given as a fraction of the budget, that the other nodes have left.
+    pub(crate) fn remaining_part(&self, second: i64, share: f64) -> f64 {
+        let remaining = 1.0 - self.on_peers.get(period_of(second)) / PERIOD_SECONDS as f64;
+        (remaining / share).clamp(SHARE_MIN, 1.0)
+    }
+}
