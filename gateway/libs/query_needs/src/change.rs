@@ -14,6 +14,12 @@ use crate::{
 /// A range needs this many samples, so that `rate` has two whichever way the range lies.
 const RANGE_INTERVALS_MIN: u32 = 4;
 
+/// Every target has this label.
+pub(crate) const INSTANCE: &str = "instance";
+
+/// How the reason of a conflict begins if the query names a removed label.
+const NEEDS_LABEL: &str = "needs the label";
+
 /// How far an instant selector looks back, by default.
 const LOOKBACK: Duration = Duration::from_mins(5);
 
@@ -82,7 +88,8 @@ enum UseConflict {
 }
 
 impl QuerySet {
-    /// Returns the most severe conflict of each query that has one, errors first.
+    /// Returns the most severe conflict of each query that has one, errors first. The queries that
+    /// name a removed label precede those that only may return it.
     pub fn find_conflicts(&self, change: &SeriesChange) -> Vec<QueryConflict<'_>> {
         let names = match change {
             SeriesChange::Drop(metrics) | SeriesChange::RemoveLabels { metrics, .. } => metrics,
@@ -117,7 +124,7 @@ impl QuerySet {
                 });
             }
         }
-        conflicts.sort_by_key(|conflict| conflict.is_warning);
+        conflicts.sort_by_key(|it| (it.is_warning, !it.reason.starts_with(NEEDS_LABEL)));
         conflicts
     }
 
@@ -163,14 +170,14 @@ fn judge_removal(removed: &ValueSet, used: &SeriesUse) -> Option<String> {
     };
     let mut named = used.named_labels.iter().chain(grouped);
     if let Some(label) = named.find(|label| removed.contains(label)) {
-        return Some(format!("needs the label {label:?}"));
+        return Some(format!("{NEEDS_LABEL} {label:?}"));
     }
     if removed.contains(NAME) {
         return Some("needs the metric's name".to_owned());
     }
 
     // Unlike an aggregation rule, relabelling keeps one of the series that it makes equal.
-    let mut distinctive = BOUND_LABELS.iter().chain(&["instance"]);
+    let mut distinctive = BOUND_LABELS.iter().chain(&[INSTANCE]);
     if let Some(label) = distinctive.find(|label| removed.contains(label))
         && !matches!(used.reduction, Reduction::LabelValues)
     {
@@ -235,7 +242,7 @@ impl AggregationChange {
     }
 
     fn find_error(&self, query: &Query, used: &SeriesUse, metric: &str) -> Option<String> {
-        let needs = |label: &String| format!("needs the label {label:?} of {metric}");
+        let needs = |label: &String| format!("{NEEDS_LABEL} {label:?} of {metric}");
         if let Some(label) = used.named_labels.iter().find(|label| !self.keeps(label)) {
             return Some(needs(label));
         }
@@ -269,10 +276,39 @@ impl AggregationChange {
             return Some(needs(label));
         }
 
-        if aggregation == Aggregation::Avg && !has_same_labels(grouping, &self.rule.grouping) {
+        if aggregation == Aggregation::Avg && !self.has_one_output_per_group(used, grouping) {
             return Some(format!("would average the averages of {metric}"));
         }
-        self.find_resolution_error(query, used)
+        (self.find_missing_label_error(grouping, metric))
+            .or_else(|| self.find_resolution_error(query, used))
+    }
+
+    /// Whether each group of the query has either one output of the rule, or none of its inputs.
+    fn has_one_output_per_group(&self, used: &SeriesUse, grouping: &Grouping) -> bool {
+        has_same_labels(grouping, &self.rule.grouping)
+            && self.selector.labels().all(|label| self.keeps(label))
+            && (used.selector.names.values()).is_some_and(|names| names.len() == 1)
+    }
+
+    /// A series that lacks all removed labels has the same labels as an output. The rule either
+    /// marks that output, or does not select the series and so collides with it.
+    fn find_missing_label_error(&self, grouping: &Grouping, metric: &str) -> Option<String> {
+        if !self.keeps(INSTANCE) {
+            return None;
+        }
+        let is_required = |label: &&str| !self.keeps(label) && self.selector.requires(label);
+        if let Some(label) = self.selector.labels().find(is_required) {
+            return Some(format!(
+                "reads series of {metric} that collide with the output if they lack the label \
+                 {label:?}; keep that label, or also remove {INSTANCE:?}"
+            ));
+        }
+        matches!(grouping, Grouping::Without(_)).then(|| {
+            format!(
+                "returns the label corten_aggregated for series of {metric} that lack the removed \
+                 labels; group it with by"
+            )
+        })
     }
 
     fn find_resolution_error(&self, query: &Query, used: &SeriesUse) -> Option<String> {
@@ -295,20 +331,6 @@ impl AggregationChange {
     }
 
     fn find_warning(&self, query: &Query, used: &SeriesUse) -> Option<String> {
-        let grouping = match &used.reduction {
-            Reduction::SummedRate(grouping, _) | Reduction::Combined(_, grouping) => grouping,
-            Reduction::None | Reduction::LabelValues => return None,
-        };
-        // Every target has an `instance`.
-        let is_certain = |label: &String| label == "instance" || self.selector.requires(label);
-        if matches!(grouping, Grouping::Without(_))
-            && !self.rule.grouping.labels().iter().any(is_certain)
-        {
-            let reason =
-                "returns the label corten_aggregated for series that lack the removed labels";
-            return Some(reason.to_owned());
-        }
-
         let Reduction::SummedRate(..) = used.reduction else {
             return None;
         };

@@ -188,6 +188,11 @@ impl SeriesSelector {
         (self.labels.get(label)).is_some_and(|values| !values.contains(""))
     }
 
+    /// The labels that have a matcher, apart from the name.
+    pub(crate) fn labels(&self) -> impl Iterator<Item = &str> {
+        self.labels.keys().map(String::as_str)
+    }
+
     /// Whether the matchers contradict each other.
     pub fn is_empty(&self) -> bool {
         let mut sets = self.labels.values().chain([&self.names]);
