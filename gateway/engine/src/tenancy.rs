@@ -5,6 +5,7 @@
 //! is accepted or refused as a whole. Series and queue sizes are checked by [`TenantGuard`] on the
 //! node that stores the data, because only that node knows them.
 
+mod assignments;
 mod attached_queues;
 mod budget_gossip;
 mod demand;
@@ -35,6 +36,7 @@ mod usage_counters;
 mod usage_file;
 mod usage_handoff;
 
+pub use assignments::{ReceivedData, TenantAssignments};
 pub use budget_gossip::BudgetGossip;
 pub use demand::ReportLimits;
 pub use guard::TenantGuard;

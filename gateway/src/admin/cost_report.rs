@@ -30,33 +30,41 @@ pub(crate) struct CostRow {
     pub(crate) signal: String,
     /// `None` if no destination has accepted any of the signal.
     pub(crate) destination: Option<String>,
-    pub(crate) received_items: u64,
+    /// `None`, like the other received amounts, if the destination's input is unknown.
+    pub(crate) received_items: Option<u64>,
     pub(crate) sent_items: u64,
-    pub(crate) received_bytes: u64,
+    pub(crate) received_bytes: Option<u64>,
     pub(crate) sent_bytes: u64,
     /// `None` for other signals than metrics, and unless series are counted.
     pub(crate) received_series: Option<u64>,
     pub(crate) sent_series: Option<u64>,
 }
 
-/// The rows of a tenant. `series` is the number of its received series, if they are counted.
-pub(super) fn rows_of(tenant: &str, usage: &TenantUsage, series: Option<u64>) -> Vec<CostRow> {
+/// The rows of a tenant.
+pub(super) fn rows_of(tenant: &str, usage: &TenantUsage, cluster: &ClusterUsage) -> Vec<CostRow> {
     let mut rows = Vec::new();
     for signal in Signal::ALL {
-        let received = usage.received.get(signal);
-        let series = series.filter(|_| signal == Signal::Metrics);
+        let received = usage.net_received(signal);
+        let has_reassigned = usage.reassigned_out.get(signal).items > 0;
+        let has_series = cluster.counts_series && signal == Signal::Metrics;
+        let series = has_series
+            .then(|| cluster.received_series(tenant))
+            .flatten();
         let row = |sent: Option<&DestinationUsage>| {
             let totals = sent.map(|sent| sent.totals.get(signal)).unwrap_or_default();
+            // Such a destination gets copies of data that counts for other tenants. The margin is for
+            // requests that a crash repeats.
+            let is_known = !has_reassigned || totals.items <= received.items + received.items / 50;
             CostRow {
                 tenant: tenant.to_owned(),
                 signal: signal.to_string(),
                 destination: sent.map(|sent| sent.destination.to_string()),
-                received_items: received.items,
+                received_items: is_known.then_some(received.items),
                 sent_items: totals.items,
-                received_bytes: received.bytes,
+                received_bytes: is_known.then_some(received.bytes),
                 sent_bytes: totals.bytes,
-                received_series: series,
-                sent_series: series.map(|_| sent.map_or(0, |sent| sent.series)),
+                received_series: series.filter(|_| is_known),
+                sent_series: has_series.then(|| sent.map_or(0, |sent| sent.series)),
             }
         };
 
@@ -74,7 +82,7 @@ pub(super) fn rows_of(tenant: &str, usage: &TenantUsage, series: Option<u64>) ->
 pub(super) async fn serve_json(State(app): State<Arc<App>>) -> Json<CostReport> {
     let usage = ClusterUsage::collect(&app).await;
     let tenants = usage.tenants.iter();
-    let rows = tenants.flat_map(|(name, of)| rows_of(name, of, usage.received_series(name)));
+    let rows = tenants.flat_map(|(name, of)| rows_of(name, of, &usage));
     let rows = rows.collect();
     Json(CostReport {
         rows,

@@ -19,7 +19,7 @@ use crate::{
     app::App,
     batch::Signal,
     cluster::ClusterStatus,
-    tenancy::{TenantRates, TenantSeries, TenantUsage},
+    tenancy::{SeriesSketch, TenantRates, TenantSeries, TenantUsage},
 };
 
 /// The size at which a response to a peer is complete. The last tenant can add to it, up to the
@@ -80,26 +80,35 @@ impl UsagePage {
 #[derive(Debug, Default)]
 struct ClusterSeries {
     sketches: TenantSeries,
-    /// The largest of the members' exact counts of received series, and their sum.
+    /// The largest of the members' exact counts of admitted series, and their sum.
     largest: u64,
     sum: u64,
 }
 
 impl ClusterSeries {
     /// The bounds make it exact for a single node, and never too high for routed series.
-    fn received(&self) -> u64 {
-        let estimate = self.sketches.received.estimate();
+    fn admitted(&self) -> u64 {
+        let estimate = self.sketches.admitted.estimate();
         estimate.clamp(self.largest, self.sum)
     }
 
-    /// A destination that gets all series shows the same number as was received.
+    /// The number of admitted series is more exact than an estimate of the same series.
+    fn count(&self, sketch: &SeriesSketch) -> u64 {
+        if *sketch == self.sketches.admitted {
+            self.admitted()
+        } else {
+            sketch.estimate()
+        }
+    }
+
+    fn received(&self) -> Option<u64> {
+        (!self.sketches.includes_reassigned).then(|| self.count(&self.sketches.received))
+    }
+
     fn sent_to(&self, destination: &str) -> u64 {
         let mut sketches = self.sketches.sent.iter();
-        match sketches.find(|(name, _)| **name == *destination) {
-            Some((_, sketch)) if *sketch == self.sketches.received => self.received(),
-            Some((_, sketch)) => sketch.estimate(),
-            None => 0,
-        }
+        let found = sketches.find(|(name, _)| **name == *destination);
+        found.map_or(0, |(_, sketch)| self.count(sketch))
     }
 }
 
@@ -116,7 +125,7 @@ pub(super) struct ClusterUsage {
     #[serde(skip)]
     series: BTreeMap<String, ClusterSeries>,
     #[serde(skip)]
-    counts_series: bool,
+    pub(super) counts_series: bool,
 }
 
 impl ClusterUsage {
@@ -133,10 +142,10 @@ impl ClusterUsage {
         sum
     }
 
-    /// A tenant's distinct received series, without `outdated_nodes`. `None` unless they are counted.
+    /// A tenant's distinct received series, without `outdated_nodes`. `None` if they are unknown.
     pub(super) fn received_series(&self, tenant: &str) -> Option<u64> {
-        let count = || self.series.get(tenant).map_or(0, ClusterSeries::received);
-        self.counts_series.then(count)
+        let series = self.series.get(tenant);
+        series.map_or(Some(0), ClusterSeries::received)
     }
 
     async fn sum_live_members(app: &App, status: &ClusterStatus) -> Self {
@@ -159,7 +168,7 @@ impl ClusterUsage {
 
         sum.count_distinct_series();
         for (name, series) in &sum.series {
-            registry.raise_peak_series(name, series.received());
+            registry.raise_peak_series(name, series.admitted());
         }
         sum
     }
@@ -191,7 +200,7 @@ impl ClusterUsage {
             let Some(series) = self.series.get(name) else {
                 continue;
             };
-            usage.active_series -= series.sum - series.received();
+            usage.active_series -= series.sum - series.admitted();
             usage.peak_series = usage.peak_series.max(usage.active_series);
             for sent in &mut usage.sent {
                 sent.series = series.sent_to(&sent.destination);

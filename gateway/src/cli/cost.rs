@@ -21,7 +21,7 @@ pub enum CostCommand {
     /// backend, and that change the result of no query
     Suggest(CostSuggestOptions),
     /// Compare the items, bytes and series that the cluster received from each tenant with those
-    /// that each destination accepted. Exits 1 if the report omits a member
+    /// that each destination accepted. Exits 1 if the report omits a member, or the tenant is unknown
     Report(CostReportOptions),
 }
 

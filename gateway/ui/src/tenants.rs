@@ -39,7 +39,8 @@ pub struct TenantsPage {
     pub outdated_nodes: Vec<String>,
 }
 
-/// One signal of one tenant at one destination. Each pair has the received and the sent amount.
+/// One signal of one tenant at one destination. Each pair has the received amount, if it is known,
+/// and the sent amount.
 #[derive(Clone, Debug, Default)]
 pub struct SentRow {
     /// The tenant, which is empty for data without one.
@@ -49,11 +50,11 @@ pub struct SentRow {
     /// `None` if no destination has accepted any of the signal.
     pub destination: Option<String>,
     /// Log records, samples, profiles or spans.
-    pub items: (u64, u64),
+    pub items: (Option<u64>, u64),
     /// Uncompressed bytes.
-    pub bytes: (u64, u64),
+    pub bytes: (Option<u64>, u64),
     /// Active metric series, if they are counted.
-    pub series: Option<(u64, u64)>,
+    pub series: Option<(Option<u64>, u64)>,
 }
 
 /// The usage of one tenant.
@@ -204,15 +205,15 @@ impl TenantRow {
 
 impl SentRow {
     fn render(&self) -> Markup {
-        let cells = |unit: &str, pair: Option<(u64, u64)>, format: fn(u64) -> String| {
+        let cells = |unit: &str, pair: Option<(Option<u64>, u64)>, format: fn(u64) -> String| {
             html! {
                 td.number data-label={ (unit) " received" } {
-                    @if let Some((received, _)) = pair { (format(received)) }
+                    @if let Some((received, _)) = pair { (received.map_or_else(|| "-".to_owned(), format)) }
                 }
                 td.number data-label={ (unit) " sent" } {
                     @if let Some((received, sent)) = pair {
                         (format(sent))
-                        @if let Some(share) = units::share(sent, received) { " " span.opaque { "(" (share) ")" } }
+                        @if let Some(share) = received.and_then(|received| units::share(sent, received)) { " " span.opaque { "(" (share) ")" } }
                     }
                 }
             }

@@ -75,6 +75,7 @@ use engine::{
         Revision, Signal, StagedWrites, Tenant, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError},
+    tenancy::TenantAssignments,
 };
 use futures::future::OptionFuture;
 use limit::BlockingLimit;
@@ -540,6 +541,14 @@ impl Component {
         for (reason, items) in pass.drops {
             effects.dropped(self.ctx.id(), Signal::Logs, tenant, reason, items);
         }
+
+        // The data must not add tenants to the usage that the policy does not allow.
+        let policy = || self.ctx.services().tenants().policy(self.ctx.id());
+        let is_allowed = |tenant: &Tenant| policy().is_none_or(|it| it.resolve(tenant).is_ok());
+        let dropped = pass.dropped_by_tenant.into_iter();
+        let dropped = dropped.map(|(name, usage)| (Tenant::sanitize(&name), usage.into()));
+        let dropped = dropped.filter(|(assigned, _)| assigned != tenant && is_allowed(assigned));
+        effects.assignments = TenantAssignments::of_parts(Signal::Logs, dropped.collect());
         effects
     }
 }

@@ -36,6 +36,7 @@ use engine::{
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError, TenantAmount, TenantRole},
+    tenancy::{SignalUsage, TenantAssignments},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -182,6 +183,13 @@ impl Consumer for Component {
                     &mut staged.effects,
                 );
             }
+
+            let mut amounts = encoded.values().flat_map(|bodies| &bodies.amounts);
+            if amounts.any(|amount| amount.tenant != batch.context.tenant) {
+                for bodies in encoded.values() {
+                    staged.effects.assignments.add_copy(bodies.assignments());
+                }
+            }
             Ok(staged)
         })
     }
@@ -204,6 +212,16 @@ struct EncodedBatch {
     requests: Vec<(Tenant, bytes::Bytes, u64, u64)>,
     amounts: Vec<TenantAmount>,
     rejected: Vec<RejectedStream>,
+}
+
+impl EncodedBatch {
+    fn assignments(&self) -> TenantAssignments {
+        let parts = self.amounts.iter().map(|amount| {
+            let (bytes, items) = (amount.bytes, amount.items);
+            (amount.tenant.clone(), SignalUsage { bytes, items }.into())
+        });
+        TenantAssignments::of_parts(Signal::Logs, parts.collect())
+    }
 }
 
 /// A stream that cannot be sent.

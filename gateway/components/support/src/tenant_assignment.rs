@@ -1,14 +1,14 @@
 //! Applies the tenancy policy to the tenants that a processor assigns to received data.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
-        StagedWrites, TENANT_LABEL, Tenant, TenantSource,
+        Batch, BatchContext, ConsumeFuture, Consumer, LokiEntry, LokiPayload, LokiStream, Payload,
+        Refusal, Signal, StagedWrites, TENANT_LABEL, Tenant, TenantSource,
     },
     graph::ComponentContext,
-    tenancy::{RateCharge, TenantGuard, TenantPolicy},
+    tenancy::{RateCharge, ReceivedData, SignalUsage, TenantGuard, TenantPolicy},
 };
 use tokio::time::Instant;
 
@@ -55,16 +55,37 @@ impl TenantAssigner {
         let mut charges = Vec::new();
         let mut staged = StagedWrites::nothing();
 
-        for part in batch.split_by_tenant(key)? {
-            let result = match &policy {
-                Some(policy) if part.context.tenant != sender.tenant => {
-                    self.admit_part(policy, &sender, part, &mut charges).await
-                }
-                _ => self.outputs.consume(part).await,
+        let signal = batch.signal();
+        let parts = batch.split_by_tenant(key)?;
+        let is_reassigned = parts.iter().any(|it| it.context.tenant != sender.tenant);
+        for part in parts {
+            let tenant = part.context.tenant.clone();
+            let policy = policy.as_ref().filter(|_| tenant != sender.tenant);
+            if let Some(Err(refusal)) = policy.map(|it| self.check_allowed(it, &sender, &tenant)) {
+                staged.add_part(self.drop_part(&sender, &part, &refusal));
+                continue;
+            }
+
+            let data = is_reassigned.then(|| self.ctx.services().tenants().measure(&part.payload));
+            let result = match policy {
+                Some(policy) => self.admit_part(policy, &sender, part, &mut charges).await,
+                None => self.outputs.consume(part).await,
             };
-            staged
-                .add_part(result.inspect_err(|_| charges.drain(..).for_each(RateCharge::refund))?);
+            let mut writes =
+                result.inspect_err(|_| charges.drain(..).for_each(RateCharge::refund))?;
+            if let Some(data) = data {
+                writes.assign(signal, vec![(tenant, data)]);
+            }
+            staged.add_part(writes);
         }
+        Ok(staged)
+    }
+
+    /// Forwards streams whose labels name their tenants as one batch.
+    async fn forward_labelled(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let parts = measure_streams(batch.payload.loki()?, &batch.context.tenant);
+        let mut staged = self.outputs.consume(batch).await?;
+        staged.assign(Signal::Logs, parts);
         Ok(staged)
     }
 
@@ -102,6 +123,21 @@ impl TenantAssigner {
         self.ctx.services().tenants().policy(self.ctx.id())
     }
 
+    fn check_allowed(
+        &self,
+        policy: &TenantPolicy,
+        sender: &BatchContext,
+        tenant: &Tenant,
+    ) -> Result<(), Refusal> {
+        // An identified client was authorised by its receiver.
+        if sender.metadata.has_tenant_from(TenantSource::Default)
+            && !self.constants.contains(tenant)
+        {
+            policy.resolve(tenant)?;
+        }
+        Ok(())
+    }
+
     async fn admit_part(
         &self,
         policy: &Arc<TenantPolicy>,
@@ -109,14 +145,6 @@ impl TenantAssigner {
         part: Batch,
         charges: &mut Vec<RateCharge>,
     ) -> Result<StagedWrites, Refusal> {
-        // An identified client was authorised by its receiver.
-        if sender.metadata.has_tenant_from(TenantSource::Default)
-            && !self.constants.contains(&part.context.tenant)
-            && let Err(refusal) = policy.resolve(&part.context.tenant)
-        {
-            return Ok(self.drop_part(sender, &part, &refusal));
-        }
-
         let tenants = self.ctx.services().tenants();
         let guard = TenantGuard::new(tenants, self.ctx.id(), self.outputs.clone());
         let charge = tenants.charge(policy, &part, false);
@@ -149,6 +177,23 @@ impl TenantAssigner {
     }
 }
 
+/// Measures streams by the tenants in their labels. Those without one are last, because an exporter
+/// may assign them to yet another tenant.
+fn measure_streams(loki: &LokiPayload, fallback: &Tenant) -> Vec<(Tenant, ReceivedData)> {
+    let mut named: BTreeMap<Option<&str>, SignalUsage> = BTreeMap::new();
+    for stream in loki.streams() {
+        *named.entry(stream.labels.get(TENANT_LABEL)).or_default() += SignalUsage {
+            bytes: stream.entries.iter().map(LokiEntry::size).sum(),
+            items: stream.entries.len() as u64,
+        };
+    }
+    let parts = named.into_iter().rev().map(|(name, usage)| {
+        let tenant = name.map_or_else(|| fallback.clone(), Tenant::sanitize);
+        (tenant, usage.into())
+    });
+    parts.collect()
+}
+
 fn is_untrusted(stream: &LokiStream) -> bool {
     stream.labels.get(UNTRUSTED_TENANT_LABEL).is_some()
 }
@@ -166,15 +211,13 @@ impl Consumer for TenantAssigner {
             return Box::pin(self.forward_by_trust(batch));
         }
 
-        let is_reassigned = self.find_policy(&batch.context).is_some()
-            && batch
-                .payload
-                .loki()
-                .is_ok_and(|loki| loki.names_other_tenant(&batch.context.tenant));
-        if is_reassigned {
+        let tenant = &batch.context.tenant;
+        if !matches!(&batch.payload, Payload::Loki(loki) if loki.names_other_tenant(tenant)) {
+            self.outputs.consume(batch)
+        } else if self.find_policy(&batch.context).is_some() {
             Box::pin(self.forward_by_key(batch, TENANT_LABEL))
         } else {
-            self.outputs.consume(batch)
+            Box::pin(self.forward_labelled(batch))
         }
     }
 }

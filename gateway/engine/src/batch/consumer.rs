@@ -7,7 +7,10 @@
 
 use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, CommitEffects, CommitTurn, MemoryReservation, MetricUnit, QueueKey};
+use super::{
+    Batch, CommitEffects, CommitTurn, MemoryReservation, MetricUnit, QueueKey, Signal, Tenant,
+};
+use crate::tenancy::ReceivedData;
 
 /// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,7 +114,21 @@ impl StagedWrites {
         }
     }
 
-    /// Adds the writes of another branch of a fan-out.
+    /// Records the tenants of the batch from which these writes result. Assignments by later
+    /// components take precedence.
+    pub fn assign(&mut self, signal: Signal, parts: Vec<(Tenant, ReceivedData)>) {
+        let assignments = &mut self.effects.assignments;
+        assignments.complete(signal, parts, self.rejected);
+    }
+
+    /// Adds the writes of another branch of a fan-out, which was given the same items.
+    pub fn add_copy(&mut self, mut other: Self) {
+        let assignments = std::mem::take(&mut other.effects.assignments);
+        self.effects.assignments.add_copy(assignments);
+        self.merge(other);
+    }
+
+    /// Adds further writes for the same batch.
     pub fn merge(&mut self, other: Self) {
         let offset = self.appends.len();
         let shift = |subset: Range<usize>| subset.start + offset..subset.end + offset;

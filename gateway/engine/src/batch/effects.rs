@@ -6,10 +6,13 @@ use std::{fmt, sync::Arc};
 use prometheus_client::metrics::counter::Counter;
 
 use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, StagedWrites, Tenant};
+use crate::tenancy::TenantAssignments;
 
 /// Updates to apply once a batch is durable. Clones share their actions.
 #[derive(Clone, Default)]
 pub struct CommitEffects {
+    /// The tenants for which the batch counts as received.
+    pub assignments: TenantAssignments,
     drops: Vec<DroppedItems>,
     counts: Vec<(Counter, u64)>,
     actions: Vec<Arc<dyn Fn(wal::Committed) + Send + Sync>>,
@@ -74,6 +77,7 @@ impl CommitEffects {
 
     /// Adds the effects of another component.
     pub fn merge(&mut self, other: Self) {
+        self.assignments.add(other.assignments);
         self.drops.extend(other.drops);
         self.counts.extend(other.counts);
         self.actions.extend(other.actions);
@@ -81,7 +85,10 @@ impl CommitEffects {
 
     /// Whether there are no effects.
     pub fn is_empty(&self) -> bool {
-        self.drops.is_empty() && self.counts.is_empty() && self.actions.is_empty()
+        self.assignments.is_empty()
+            && self.drops.is_empty()
+            && self.counts.is_empty()
+            && self.actions.is_empty()
     }
 
     /// The drops, which are counted in the same commit as the batch.
@@ -111,6 +118,7 @@ impl fmt::Debug for CommitEffects {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("CommitEffects")
+            .field("assignments", &self.assignments)
             .field("drops", &self.drops)
             .field("counts", &self.counts)
             .field("actions", &self.actions.len())

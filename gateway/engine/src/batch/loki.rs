@@ -37,7 +37,7 @@ pub struct LokiEntry {
 
 impl LokiEntry {
     /// The bytes in the line and its structured metadata.
-    pub(super) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         let metadata = self.metadata.iter();
         let metadata: usize = metadata.map(|(name, value)| name.len() + value.len()).sum();
         (self.line.len() + metadata) as u64

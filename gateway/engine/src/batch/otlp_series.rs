@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use protos::{Attribute, DataPoint, Metric, Resource};
-use xxhash_rust::xxh64::xxh64;
+use xxhash_rust::{xxh3::xxh3_64, xxh64::xxh64};
 
 /// The resource attributes that become the `job` and `instance` labels.
 const INSTANCE: &str = "service.instance.id";
@@ -21,6 +21,12 @@ const SERIES_BITS: u64 = (1 << 36) - 1;
 /// The data points of a request in item order, each with the identity of its series.
 pub(crate) fn points(body: &[u8]) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
     protos::resources(body).flat_map(|resource| points_of(resource, hash_resource(resource)))
+}
+
+/// A uniformly distributed hash of each point's series. The identities of one resource share their
+/// high bits.
+pub(crate) fn uniform_hashes(body: &[u8]) -> Vec<u64> {
+    Vec::from_iter(points(body).map(|(series, _)| xxh3_64(&series.to_le_bytes())))
 }
 
 /// The order keys of a request. Resources with a `target_info` need no look at their points.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use protos::{loki, prometheus::SeriesIndex};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     consumer::{attempt::progress::RequestProgress, window::merged_request::MergedRequest},
@@ -106,9 +105,7 @@ impl SentUsageMeter {
         self.record_hashes(&if self.format == PayloadFormat::Prometheus {
             SeriesIndex::new(body).hashes
         } else {
-            // The identities of one resource share their high bits.
-            let points = otlp_series::points(body);
-            Vec::from_iter(points.map(|(series, _)| xxh3_64(&series.to_le_bytes())))
+            otlp_series::uniform_hashes(body)
         });
     }
 

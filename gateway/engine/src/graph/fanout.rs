@@ -163,7 +163,7 @@ fn combine_results(
 ) -> Result<StagedWrites, Refusal> {
     match (one, other) {
         (Ok(mut staged), Ok(more)) => {
-            staged.merge(more);
+            staged.add_copy(more);
             Ok(staged)
         }
         // A branch that leads nowhere must not block the others.

@@ -24,7 +24,7 @@ use crate::{
     ledger::ItemOutcome,
     services::{DeduplicationScope, Services},
     telemetry::RequestDurations,
-    tenancy::{SignalUsage, TenantRegistry},
+    tenancy::{ReceivedData, SignalUsage, TenantAssignments, TenantRegistry},
 };
 
 /// How often a request that is blocked on a full queue retries.
@@ -301,6 +301,10 @@ impl Intake {
         };
         let verbatim = batch.payload.verbatim_body().cloned();
         let tracked = self.services.trace_tracker().watch(&batch).map(Box::new);
+        let received = self.counts_usage().then(|| {
+            let usage = SignalUsage { bytes, items };
+            self.tenants().measure_series(&batch.payload, usage)
+        });
 
         let mut rejected_by_reason = Vec::new();
         let result = match consumer.consume(batch).await {
@@ -311,6 +315,7 @@ impl Intake {
                     _ => self.drops_everything.succeeded(),
                 }
                 rejected_by_reason = std::mem::take(&mut staged.rejected_by_reason);
+                let assignments = self.take_assignments(&mut staged, signal, &tenant, received);
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
                 if self.counts_in_ledger {
@@ -320,6 +325,7 @@ impl Intake {
                     counts.extend(counter.map(|counter| (counter, accepted)));
                 }
                 counts.extend(self.drop_counts(&effects));
+                counts.extend(self.tenants().reassigned_increments(&tenant, &assignments));
                 let usage = (self.counts_usage() && accepted > 0)
                     .then(|| SignalUsage::share(bytes, items, accepted));
                 if let Some(usage) = usage {
@@ -351,6 +357,9 @@ impl Intake {
                         if let Some(usage) = usage {
                             self.tenants().count_accepted(&tenant, signal, usage);
                         }
+                        let was_queued = !self.counts_usage();
+                        self.tenants()
+                            .count_assignments(&tenant, &assignments, was_queued);
                         Ok(result)
                     }
                     Err(refusal) => {
@@ -375,6 +384,26 @@ impl Intake {
             Err(refusal) => self.refuse(signal, &tenant, refusal, items),
         }
         result
+    }
+
+    /// The tenants for which a batch counts as received. `received` is `None` unless it is new.
+    fn take_assignments(
+        &self,
+        staged: &mut StagedWrites,
+        signal: Signal,
+        tenant: &Tenant,
+        received: Option<ReceivedData>,
+    ) -> TenantAssignments {
+        let is_assigned = !staged.effects.assignments.is_empty();
+        match received {
+            Some(data) if is_assigned || data.has_series() => {
+                staged.assign(signal, vec![(tenant.clone(), data)]);
+            }
+            // The output of a connector was never received.
+            None if self.counts_in_ledger => return TenantAssignments::default(),
+            _ => {}
+        }
+        std::mem::take(&mut staged.effects.assignments)
     }
 
     /// The key of a request without an ID, if it is deduplicated.

@@ -79,8 +79,8 @@ impl TenantGuard {
         let tenants = &self.tenants;
         let tenant = batch.context.tenant.clone();
         let items = batch.items();
-        let has_series =
-            matches!(batch.payload, Payload::Loki(_)) || batch.signal() == Signal::Metrics;
+        let signal = batch.signal();
+        let has_series = matches!(batch.payload, Payload::Loki(_)) || signal == Signal::Metrics;
         let excess = if has_series {
             let may_wait = !self.is_generated && !policy.only_observes;
             match self.find_excess_series(&policy, &batch, may_wait) {
@@ -107,10 +107,16 @@ impl TenantGuard {
             }
         };
 
+        // The source would otherwise count the rejected series as received.
+        let admitted = payload.as_ref().filter(|_| rejection.is_some());
+        let admitted = admitted.map(|rest| (tenant.clone(), tenants.measure(rest)));
         let mut staged = match payload {
             Some(payload) => self.next.consume(Batch { context, payload }).await?,
             None => StagedWrites::nothing(),
         };
+        if let Some(admitted) = admitted {
+            staged.assign(signal, vec![admitted]);
+        }
 
         if !self.is_generated {
             let queues = staged.appends.iter().map(|(queue, _)| queue);

@@ -152,7 +152,7 @@ impl TenantRegistry {
                 .as_ref()
                 .map_or(0, |limiter| limiter.series.count());
             state.usage.peak_series = state.usage.peak_series.max(series);
-            state.expire_sent_series(cutoff.unwrap_or(u64::MAX));
+            state.expire_sketches(cutoff.unwrap_or(u64::MAX));
             state.limiter.take_if(|limiter| {
                 let Some(cutoff) = cutoff else { return true };
                 limiter.series.expire(cutoff);

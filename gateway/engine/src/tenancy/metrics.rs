@@ -8,7 +8,10 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{DestinationUsage, REMOVED_DESTINATIONS, TenantRegistry, TenantUsage, registry::OTHER};
+use super::{
+    DestinationUsage, REMOVED_DESTINATIONS, SignalUsage, TenantRegistry, TenantUsage,
+    registry::OTHER,
+};
 use crate::batch::Signal;
 
 struct UsageMetric {
@@ -134,6 +137,50 @@ fn encode_sent(
     Ok(())
 }
 
+/// A counter with the labels `tenant`, `direction` and `signal`.
+struct ReassignedMetric {
+    name: &'static str,
+    help: &'static str,
+    sample: fn(SignalUsage) -> u64,
+}
+
+const REASSIGNED_METRICS: [ReassignedMetric; 2] = [
+    ReassignedMetric {
+        name: "corten_tenant_reassigned_bytes",
+        help: "Uncompressed size of the accepted data that components assigned to a tenant (in) or to another one (out)",
+        sample: |usage| usage.bytes,
+    },
+    ReassignedMetric {
+        name: "corten_tenant_reassigned_items",
+        help: "Number of accepted items that components assigned to a tenant (in) or to another one (out)",
+        sample: |usage| usage.items,
+    },
+];
+
+fn encode_reassigned(
+    tenants: &BTreeMap<&str, TenantUsage>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
+    for ReassignedMetric { name, help, sample } in REASSIGNED_METRICS {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (tenant, usage) in tenants {
+            for (direction, totals) in [("in", usage.reassigned_in), ("out", usage.reassigned_out)]
+            {
+                let samples = Signal::ALL.map(|signal| (signal, sample(totals.get(signal))));
+                for (signal, count) in samples.into_iter().filter(|(_, count)| *count > 0) {
+                    let labels = [
+                        ("tenant", *tenant),
+                        ("direction", direction),
+                        ("signal", signal.as_str()),
+                    ];
+                    ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 fn named_counts(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
     let counts = counts.iter();
     counts.map(|(name, count)| (&**name, *count)).collect()
@@ -175,6 +222,7 @@ impl Collector for TenantRegistry {
                 }
             }
         }
+        encode_reassigned(&tenants, &mut encoder)?;
         encode_sent(&tenants, &mut encoder)
     }
 }

@@ -83,6 +83,10 @@ pub(super) struct TenantState {
     pub(super) is_changed: bool,
     /// The totals that have grown recently.
     pub(super) counters: Vec<UsageCounters>,
+    /// The active series that belong to the tenant, from all sources.
+    pub(super) received_series: ExpiringSketch,
+    /// When some of those last went to another tenant. A sketch cannot remove them.
+    pub(super) series_reassigned: Option<u64>,
     /// The active series of each destination that has any.
     pub(super) sent_series: Vec<(Arc<str>, ExpiringSketch)>,
 }
@@ -387,7 +391,7 @@ impl TenantRegistry {
     }
 
     /// Counts new usage. `volume` ranks the tenant for a label.
-    fn count(
+    pub(super) fn count(
         &self,
         tenant: &Tenant,
         volume: u64,

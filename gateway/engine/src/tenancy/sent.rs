@@ -8,6 +8,7 @@ use super::{
     DestinationUsage, SeriesSketch, SignalUsage, TenantRegistry, TenantUsage,
     registry::{OTHER, TenantState},
     series_sketch::ExpiringSketch,
+    usage_counters::UsageTotal,
 };
 use crate::batch::{Signal, Tenant};
 
@@ -18,8 +19,12 @@ pub const REMOVED_DESTINATIONS: &str = "(removed)";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TenantSeries {
-    /// The series that receivers have accepted.
+    /// The series that count towards the tenant's limit.
+    pub admitted: SeriesSketch,
+    /// The series that belong to the tenant, from all sources.
     pub received: SeriesSketch,
+    /// Whether `received` includes series that went to another tenant after they were queued.
+    pub includes_reassigned: bool,
     /// The series that each destination has accepted.
     pub sent: Vec<(Arc<str>, SeriesSketch)>,
 }
@@ -27,7 +32,9 @@ pub struct TenantSeries {
 impl TenantSeries {
     /// Adds the series of another node.
     pub fn merge(&mut self, other: Self) {
+        self.admitted.merge(&other.admitted);
         self.received.merge(&other.received);
+        self.includes_reassigned |= other.includes_reassigned;
         for (destination, sketch) in other.sent {
             match self.sent.iter_mut().find(|(name, _)| *name == destination) {
                 Some((_, own)) => own.merge(&sketch),
@@ -40,7 +47,7 @@ impl TenantSeries {
     pub fn encoded_bytes(&self) -> usize {
         let sent = self.sent.iter();
         let sent = sent.map(|(name, sketch)| name.len() + sketch.encoded_bytes());
-        self.received.encoded_bytes() + sent.sum::<usize>()
+        self.admitted.encoded_bytes() + self.received.encoded_bytes() + sent.sum::<usize>()
     }
 }
 
@@ -59,7 +66,8 @@ impl TenantRegistry {
             add(&mut self.0.unlabelled.lock());
         }
         self.update_state(tenant, |state| {
-            let counters = self.open_counters(state, tenant, Some(destination), signal);
+            let total = UsageTotal::Sent(destination.clone());
+            let counters = self.open_counters(state, tenant, &total, signal);
             if let Some(counters) = counters {
                 counters.add(sent);
             }
@@ -102,7 +110,9 @@ impl TenantRegistry {
         let sent = sent.map(|(name, sketch)| (name.clone(), sketch.to_sketch()));
         let limiter = state.limiter.as_ref();
         let series = TenantSeries {
-            received: limiter.map_or_else(SeriesSketch::default, |it| it.series.to_sketch()),
+            admitted: limiter.map_or_else(SeriesSketch::default, |it| it.series.to_sketch()),
+            received: state.received_series.to_sketch(),
+            includes_reassigned: state.series_reassigned.is_some(),
             sent: sent.collect(),
         };
         (series.encoded_bytes() > 0).then_some(series)
@@ -124,10 +134,10 @@ impl TenantRegistry {
     pub(crate) fn release_destinations(&self, names: &HashSet<String>) {
         let _saving = self.0.saving.lock();
         let states = self.states();
-        self.remove_counters(&states, |counters| {
-            let destination = counters.destination.as_deref();
-            destination.is_some_and(|name| names.contains(name))
-        });
+        self.remove_counters(
+            &states,
+            |counters| matches!(&counters.total, UsageTotal::Sent(name) if names.contains(&**name)),
+        );
 
         let removed: Arc<str> = Arc::from(REMOVED_DESTINATIONS);
         let is_released = |sent: &DestinationUsage| names.contains(&*sent.destination);
@@ -147,8 +157,10 @@ impl TenantRegistry {
 }
 
 impl TenantState {
-    /// Removes the series that were last sent before `cutoff`, and counts the others.
-    pub(super) fn expire_sent_series(&mut self, cutoff: u64) {
+    /// Removes the series that were last seen before `cutoff`, and counts the remaining sent ones.
+    pub(super) fn expire_sketches(&mut self, cutoff: u64) {
+        self.received_series.expire(cutoff);
+        self.series_reassigned.take_if(|time| *time < cutoff);
         self.sent_series
             .retain_mut(|(_, sketch)| sketch.expire(cutoff));
         self.sent_series.shrink_to_fit();

@@ -102,6 +102,19 @@ pub(super) fn hash_in_chunks(
     Ok(())
 }
 
+/// The hashes by which the sketches of received series identify those of a payload. They equal the
+/// hashes of sent series, so that an unchanged series has the same effect on both estimates.
+pub(super) fn sketch_hashes(payload: &Payload) -> Vec<u64> {
+    match payload {
+        Payload::Prometheus(request) => prometheus::SeriesIndex::new(request.body()).hashes,
+        Payload::Otlp(otlp) if otlp.signal() == protos::Signal::Metrics => {
+            let hashes = otlp.bytes().map(|body| otlp_series::uniform_hashes(&body));
+            hashes.unwrap_or_default()
+        }
+        _ => Vec::new(),
+    }
+}
+
 fn hash_points<'a>(
     resource: protos::Resource<'a>,
     ha_labels: Option<&'a HaLabels>,

@@ -25,6 +25,13 @@ impl SignalUsage {
         }
     }
 
+    pub(super) fn saturating_sub(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes.saturating_sub(other.bytes),
+            items: self.items.saturating_sub(other.items),
+        }
+    }
+
     fn is_zero(&self) -> bool {
         *self == Self::default()
     }
@@ -113,9 +120,12 @@ pub struct TenantUsage {
     pub peak_series: u64,
     /// The label with the most new values, if the tenant is near its limit on series or streams.
     pub growing_label: Option<String>,
-    /// The accepted data that `sent` can be compared with. It omits what 0.3.0 has accepted, because
-    /// that version does not count sent data.
+    /// The accepted data without that of 0.3.0, because that version does not count sent data.
     pub received: UsageBySignal,
+    /// The data that was accepted for another tenant, and then assigned to this one.
+    pub reassigned_in: UsageBySignal,
+    /// The data that was accepted for this tenant, and then assigned to another one.
+    pub reassigned_out: UsageBySignal,
     /// The data that each destination has accepted, sorted by its name.
     pub sent: Vec<DestinationUsage>,
 }
@@ -136,12 +146,21 @@ impl TenantUsage {
         self.by_signal().iter().map(|(_, usage)| usage.bytes).sum()
     }
 
+    /// The received data that belongs to this tenant, and that `sent` can be compared with.
+    pub fn net_received(&self, signal: Signal) -> SignalUsage {
+        let mut received = self.received.get(signal);
+        received += self.reassigned_in.get(signal);
+        received.saturating_sub(self.reassigned_out.get(signal))
+    }
+
     /// Adds the usage of another node or tenant.
     pub fn merge(&mut self, other: &Self) {
         for (signal, usage) in other.by_signal() {
             self.accept(signal, usage);
         }
         self.received.merge(&other.received);
+        self.reassigned_in.merge(&other.reassigned_in);
+        self.reassigned_out.merge(&other.reassigned_out);
         for sent in &other.sent {
             let own = self.destination_mut(&sent.destination);
             own.totals.merge(&sent.totals);
@@ -165,7 +184,7 @@ impl TenantUsage {
     /// An upper estimate of the length of the serialised form, including the tenant's name.
     pub fn encoded_bytes(&self) -> usize {
         let sent = self.sent.iter().map(|sent| sent.destination.len() + 400);
-        1500 + sent.sum::<usize>()
+        2200 + sent.sum::<usize>()
     }
 
     /// Omits the numbers that only describe the present, which a later run or another node counts

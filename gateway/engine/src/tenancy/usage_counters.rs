@@ -11,13 +11,58 @@ use parking_lot::Mutex;
 use super::{SignalUsage, TenantRegistry, TenantUsage, registry::TenantState};
 use crate::batch::{Signal, Tenant};
 
-/// Precedes `UNIT SIGNAL TENANT DESTINATION`. The destination is empty for accepted data.
+/// Precedes `UNIT SIGNAL TENANT TOTAL`.
 const PREFIX: &str = "tenant usage ";
 
-/// The counters of one signal that a tenant has sent, or that a destination has accepted.
+/// One of a tenant's totals.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum UsageTotal {
+    Accepted,
+    ReassignedIn,
+    ReassignedOut,
+    Sent(Arc<str>),
+}
+
+impl UsageTotal {
+    /// The end of a counter's name. No component ID starts with a parenthesis.
+    fn name(&self) -> &str {
+        match self {
+            Self::Accepted => "",
+            Self::ReassignedIn => "(in)",
+            Self::ReassignedOut => "(out)",
+            Self::Sent(destination) => destination,
+        }
+    }
+
+    fn from_name(name: &str) -> Self {
+        let mut fixed = [Self::Accepted, Self::ReassignedIn, Self::ReassignedOut].into_iter();
+        let found = fixed.find(|total| total.name() == name);
+        found.unwrap_or_else(|| Self::Sent(name.into()))
+    }
+
+    fn get(&self, usage: &mut TenantUsage, signal: Signal) -> SignalUsage {
+        match self {
+            Self::Accepted => usage.accepted().get(signal),
+            Self::ReassignedIn => usage.reassigned_in.get(signal),
+            Self::ReassignedOut => usage.reassigned_out.get(signal),
+            Self::Sent(destination) => usage.sent_to(destination).get(signal),
+        }
+    }
+
+    pub(super) fn add(&self, usage: &mut TenantUsage, signal: Signal, amount: SignalUsage) {
+        match self {
+            Self::Accepted => usage.receive(signal, amount),
+            Self::ReassignedIn => usage.reassigned_in.add(signal, amount),
+            Self::ReassignedOut => usage.reassigned_out.add(signal, amount),
+            Self::Sent(destination) => usage.sent_to(destination).add(signal, amount),
+        }
+    }
+}
+
+/// The counters of one signal in one total.
 #[derive(Debug)]
 pub(super) struct UsageCounters {
-    pub(super) destination: Option<Arc<str>>,
+    pub(super) total: UsageTotal,
     signal: Signal,
     bytes: wal::PersistentCounter,
     items: wal::PersistentCounter,
@@ -29,17 +74,6 @@ impl UsageCounters {
     pub(super) fn add(&self, usage: SignalUsage) {
         self.bytes.add(usage.bytes);
         self.items.add(usage.items);
-    }
-}
-
-fn total_of(
-    usage: &mut TenantUsage,
-    destination: Option<&Arc<str>>,
-    signal: Signal,
-) -> SignalUsage {
-    match destination {
-        Some(destination) => usage.sent_to(destination).get(signal),
-        None => usage.accepted().get(signal),
     }
 }
 
@@ -57,12 +91,22 @@ impl TenantRegistry {
         signal: Signal,
         accepted: SignalUsage,
     ) -> Option<[(wal::PersistentCounter, u64); 2]> {
+        self.increments(tenant, &UsageTotal::Accepted, signal, accepted)
+    }
+
+    pub(super) fn increments(
+        &self,
+        tenant: &Tenant,
+        total: &UsageTotal,
+        signal: Signal,
+        amount: SignalUsage,
+    ) -> Option<[(wal::PersistentCounter, u64); 2]> {
         let state = self.state(tenant);
         let mut state = state.lock();
-        let counters = self.open_counters(&mut state, tenant, None, signal)?;
+        let counters = self.open_counters(&mut state, tenant, total, signal)?;
         Some([
-            (counters.bytes.clone(), accepted.bytes),
-            (counters.items.clone(), accepted.items),
+            (counters.bytes.clone(), amount.bytes),
+            (counters.items.clone(), amount.items),
         ])
     }
 
@@ -71,29 +115,28 @@ impl TenantRegistry {
         &self,
         state: &'s mut TenantState,
         tenant: &Tenant,
-        destination: Option<&Arc<str>>,
+        total: &UsageTotal,
         signal: Signal,
     ) -> Option<&'s UsageCounters> {
-        let is_wanted =
-            |it: &UsageCounters| it.signal == signal && it.destination.as_ref() == destination;
+        let is_wanted = |it: &UsageCounters| it.signal == signal && it.total == *total;
         if !state.counters.iter().any(is_wanted) {
             let wal = self.0.wal.get()?;
             // In a flood of names, the state is that of all further tenants.
             self.0.tenants.read().get(tenant)?;
-            let name = destination.map_or("", |name| &**name);
-            let open = |unit: &str, total: u64| {
+            let name = total.name();
+            let open = |unit: &str, value: u64| {
                 let name = format!("{PREFIX}{unit} {signal} {} {name}", tenant.as_str());
                 let counter = wal.open_counter(&name).ok()?;
-                counter.add(total.saturating_sub(counter.get()));
+                counter.add(value.saturating_sub(counter.get()));
                 Some(counter)
             };
-            let total = total_of(&mut state.usage, destination, signal);
+            let current = total.get(&mut state.usage, signal);
             state.counters.reserve_exact(1);
             state.counters.push(UsageCounters {
-                destination: destination.cloned(),
+                total: total.clone(),
                 signal,
-                bytes: open("bytes", total.bytes)?,
-                items: open("items", total.items)?,
+                bytes: open("bytes", current.bytes)?,
+                items: open("items", current.items)?,
                 last_used: 0,
             });
         }
@@ -132,39 +175,34 @@ impl TenantRegistry {
     /// Adds what an earlier run has counted since it last saved the usage file.
     pub(super) fn restore_counters(&self) {
         for counter in self.0.wal.get().map(wal::Wal::counters).unwrap_or_default() {
-            let Some((unit, signal, tenant, destination)) = parse_name(counter.name()) else {
+            let Some((unit, signal, tenant, total)) = parse_name(counter.name()) else {
                 continue;
             };
-            let destination = destination.as_ref();
             self.labels().record(&tenant, 0);
             self.update_state(&tenant, |state| {
-                let saved = total_of(&mut state.usage, destination, signal);
+                let saved = total.get(&mut state.usage, signal);
                 let mut unsaved = SignalUsage::default();
                 match unit {
                     "bytes" => unsaved.bytes = counter.get().saturating_sub(saved.bytes),
                     _ => unsaved.items = counter.get().saturating_sub(saved.items),
                 }
-                match destination {
-                    Some(destination) => state.usage.sent_to(destination).add(signal, unsaved),
-                    None => state.usage.receive(signal, unsaved),
-                }
+                total.add(&mut state.usage, signal, unsaved);
             });
         }
         // A pair is opened after both of its totals are restored, and then expires like any other.
         for counter in self.0.wal.get().map(wal::Wal::counters).unwrap_or_default() {
-            if let Some((_, signal, tenant, destination)) = parse_name(counter.name()) {
+            if let Some((_, signal, tenant, total)) = parse_name(counter.name()) {
                 let state = self.state(&tenant);
-                self.open_counters(&mut state.lock(), &tenant, destination.as_ref(), signal);
+                self.open_counters(&mut state.lock(), &tenant, &total, signal);
             }
         }
     }
 }
 
-fn parse_name(name: &str) -> Option<(&str, Signal, Tenant, Option<Arc<str>>)> {
+fn parse_name(name: &str) -> Option<(&str, Signal, Tenant, UsageTotal)> {
     let mut parts = name.strip_prefix(PREFIX)?.splitn(4, ' ');
     let unit = parts.next()?;
     let signal = parts.next()?.parse().ok()?;
     let tenant = Tenant::new(parts.next()?).ok()?;
-    let destination = Some(parts.next()?).filter(|name| !name.is_empty());
-    Some((unit, signal, tenant, destination.map(Arc::from)))
+    Some((unit, signal, tenant, UsageTotal::from_name(parts.next()?)))
 }

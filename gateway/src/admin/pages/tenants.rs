@@ -37,7 +37,7 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     let tenants = Vec::from_iter(pages.select(tenants));
     let sent = tenants
         .iter()
-        .flat_map(|(name, of)| cost_report::rows_of(name, of, usage.received_series(name)));
+        .flat_map(|(name, of)| cost_report::rows_of(name, of, &usage));
     let sent = sent.map(to_sent_row).collect();
 
     let registry = request.app.services().tenants();
@@ -79,7 +79,7 @@ fn to_sent_row(row: CostRow) -> SentRow {
         destination: row.destination,
         items: (row.received_items, row.sent_items),
         bytes: (row.received_bytes, row.sent_bytes),
-        series: row.received_series.zip(row.sent_series),
+        series: row.sent_series.map(|sent| (row.received_series, sent)),
     }
 }
 

@@ -23,11 +23,18 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn print_report(options: &CostReportOptions) -> Result<ExitCode, CommandError> {
     let mut report = block_on(fetch_report(&AdminClient::new(&options.node)?))?;
+    let omissions = describe_omissions(&report);
     if let Some(tenant) = &options.tenant {
         report.rows.retain(|row| row.tenant == *tenant);
+        // An omitted member may have the tenant's data.
+        if report.rows.is_empty() && omissions.is_none() {
+            return Ok(fail(format!(
+                "unknown tenant {tenant:?}: no data counts as received or sent for it. Omit \
+                 --tenant to list all tenants"
+            )));
+        }
     }
 
-    let omissions = describe_omissions(&report);
     match options.format {
         CostReportFormat::Table => write_out(&to_table(&report.rows))?,
         CostReportFormat::Json => write_out(&format!("{}\n", serde_json::to_string(&report)?))?,
@@ -82,15 +89,20 @@ fn to_table(rows: &[CostRow]) -> String {
         "SERIES SENT",
     ];
     let count = |number: u64| number.to_string();
-    let pair = |received: u64, sent: u64, format: fn(u64) -> String| {
-        let share = units::share(sent, received).map(|share| format!(" ({share})"));
-        (format(received), format(sent) + &share.unwrap_or_default())
+    let pair = |received: Option<u64>, sent: u64, format: fn(u64) -> String| {
+        let share = received.and_then(|received| units::share(sent, received));
+        let share = share.map(|share| format!(" ({share})")).unwrap_or_default();
+        (
+            received.map(format).unwrap_or_default(),
+            format(sent) + &share,
+        )
     };
     let rows = rows.iter().map(|row| {
         let items = pair(row.received_items, row.sent_items, count);
         let bytes = pair(row.received_bytes, row.sent_bytes, units::bytes);
-        let series = row.received_series.zip(row.sent_series);
-        let series = series.map(|(received, sent)| pair(received, sent, count));
+        let series = row
+            .sent_series
+            .map(|sent| pair(row.received_series, sent, count));
         let series = series.unwrap_or_default();
         let cells = [
             row.tenant.clone(),
@@ -151,9 +163,9 @@ mod tests {
             tenant: "-1".to_owned(),
             signal: "logs".to_owned(),
             destination: Some("=a,b".to_owned()),
-            received_items: 8,
+            received_items: Some(8),
             sent_items: 2,
-            received_bytes: 0,
+            received_bytes: Some(0),
             sent_bytes: 2048,
             received_series: None,
             sent_series: None,

@@ -1,13 +1,16 @@
 """Compares `corten cost report` with the samples and series in Prometheus, through a crash and a restart.
 
 Three nodes receive two tenants' series, and send them to one destination as they are, and to another one aggregated
-and filtered. Prometheus has no tenants, so each tenant's series have a label with its name.
+and filtered. Prometheus has no tenants, so each tenant's series have a label with its name. The nodes also scrape
+targets, some of whose series `prometheus.tenant` assigns to a third tenant.
 
 Requires only the standard library. Usage: cost_report.py PATH_OF_CORTEN
 """
 
+import http.server
 import json
 import subprocess
+import threading
 import time
 import urllib.parse
 
@@ -17,6 +20,9 @@ from wire import field, label, sample, snappy
 
 SERIES = {"shop": 12_000, "web": 3_000}
 TOLERANCE = 0.02
+TARGETS = 6
+# The series of each target. The scrape adds five more without a tenant, such as `up`.
+SCRAPED_SERIES = {"batch": 600, "": 60}
 
 CONFIGURATION = """
 tenancy { }
@@ -27,6 +33,19 @@ prometheus.receive_http "in" {
     listen_port    = encoding.from_json(sys.env("WRITE_PORT"))
   }
   forward_to = [prometheus.remote_write.all.receiver, prometheus.aggregate.pods.receiver]
+}
+
+prometheus.scrape "in" {
+  targets         = encoding.from_json(`SCRAPE_TARGETS`)
+  scrape_interval = "2s"
+  scrape_timeout  = "2s"
+  clustering { enabled = true }
+  forward_to = [prometheus.tenant.teams.receiver]
+}
+
+prometheus.tenant "teams" {
+  from_label = "team"
+  forward_to = [prometheus.remote_write.all.receiver, prometheus.remote_write.reduced.receiver]
 }
 
 prometheus.remote_write "all" {
@@ -71,9 +90,27 @@ def build_request(tenant: str, value: int) -> tuple[str, dict[str, str], bytes]:
     return "/api/v1/metrics/write", headers, snappy(b"".join(field(1, labels + now) for labels in series))
 
 
-def count_stored(prometheus: Server, tenant: str) -> tuple[int, int]:
+class TargetHandler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        lines = (
+            f'{["load", "unused"][n % 2]}{{pod="{n}",team="{tenant}"}} 1\n'
+            for tenant, count in SCRAPED_SERIES.items()
+            for n in range(count)
+        )
+        body = "".join(lines).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+def count_stored(prometheus: Server, tenant: str, until: float) -> tuple[int, int]:
     """The tenant's samples and series."""
-    query = urllib.parse.urlencode({"query": f'{{team="{tenant}"}}[1h]'})
+    query = urllib.parse.urlencode({"query": f'{{__name__=~".+",team="{tenant}"}}[1h]', "time": until})
     result = json.loads(get(prometheus.port, f"/api/v1/query?{query}"))["data"]["result"]
     return sum(len(series["values"]) for series in result), len(result)
 
@@ -91,7 +128,12 @@ class CostReport(Tier):
             "--web.enable-remote-write-receiver",
         ]
         self.reduced = Server(command, port, directory / "reduced.log")
-        (directory / "config.alloy").write_text(CONFIGURATION.replace("REDUCED_PORT", str(port)))
+
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), TargetHandler)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        targets = [{"__address__": f"127.0.0.1:{server.server_port}", "instance": str(n)} for n in range(TARGETS)]
+        configuration = CONFIGURATION.replace("REDUCED_PORT", str(port)).replace("SCRAPE_TARGETS", json.dumps(targets))
+        (directory / "config.alloy").write_text(configuration)
 
     def send(self, rounds: int) -> None:
         for _ in range(rounds):
@@ -108,15 +150,22 @@ class CostReport(Tier):
     def find_differences(self) -> list[str]:
         backends = {"prometheus.remote_write.all": self.prometheus, "prometheus.remote_write.reduced": self.reduced}
         rows = json.loads(self.run_report("--format=json"))["rows"]
-        assert [(row["tenant"], row["destination"]) for row in rows] == [(a, b) for a in SERIES for b in backends], rows
+        expected = [(tenant, name) for tenant in sorted(SERIES | SCRAPED_SERIES) for name in backends]
+        assert [(row["tenant"], row["destination"]) for row in rows] == expected, rows
+        # The scrapes continue, so the backends are read at the time of the report.
+        now = time.time()
 
         differences = []
         for row in rows:
             tenant = row["tenant"]
-            samples, series = count_stored(backends[row["destination"]], tenant)
+            samples, series = count_stored(backends[row["destination"]], tenant, now)
+            if tenant in SERIES:
+                received = self.rounds * SERIES[tenant], SERIES[tenant]
+            else:
+                received = count_stored(self.prometheus, tenant, now)
             for column, actual in [
-                ("received_items", self.rounds * SERIES[tenant]),
-                ("received_series", SERIES[tenant]),
+                ("received_items", received[0]),
+                ("received_series", received[1]),
                 ("sent_items", samples),
                 ("sent_series", series),
             ]:
@@ -147,8 +196,13 @@ class CostReport(Tier):
                 self.wait_for_members()
             self.send(8)
             self.wait_for_delivery()
+            # A scrape that is in flight has been received, but is not stored yet.
+            for _ in range(5):
+                if not (differences := self.find_differences()):
+                    break
+                time.sleep(1)
             print(self.run_report())
-            if differences := self.find_differences():
+            if differences:
                 raise SystemExit("\n".join(["the report differs from Prometheus:", *differences]))
         finally:
             self.reduced.kill()

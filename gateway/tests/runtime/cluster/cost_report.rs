@@ -12,7 +12,7 @@ use axum::{
     body::Bytes,
     extract::{Path, State},
     http::{HeaderMap, Method, StatusCode},
-    routing::post,
+    routing::{get, post},
 };
 use loadtest::ports;
 use parking_lot::Mutex;
@@ -287,4 +287,287 @@ async fn report_matches_the_backends_through_a_crash_and_a_decommission() {
     nodes[1].ready().await;
     until_active(&nodes).await;
     until_reported(&nodes[1], &backends, 5).await;
+}
+
+/// Each way of assigning a tenant, with its own tenants. `BACKEND` serves [`EXPOSITION`].
+const ASSIGNING_CONFIGURATION: &str = r#"
+prometheus.scrape "in" {
+	targets         = [{"__address__" = sys.env("BACKEND")}]
+	scrape_interval = "1s"
+	scrape_timeout  = "1s"
+	forward_to      = [prometheus.relabel.in.receiver]
+}
+
+prometheus.relabel "in" {
+	forward_to = [prometheus.tenant.all.receiver, prometheus.tenant.reduced.receiver]
+
+	rule {
+		target_label = "cluster"
+		replacement  = "a"
+	}
+}
+
+prometheus.tenant "all" {
+	from_label = "namespace"
+	forward_to = [prometheus.remote_write.all.receiver]
+}
+
+prometheus.tenant "reduced" {
+	from_label = "namespace"
+	forward_to = [prometheus.remote_write.reduced.receiver]
+}
+
+prometheus.remote_write "all" {
+	endpoint {
+		url = "http://" + sys.env("BACKEND") + "/write"
+	}
+}
+
+prometheus.remote_write "reduced" {
+	endpoint {
+		url = "http://" + sys.env("BACKEND") + "/write"
+
+		write_relabel_config {
+			source_labels = ["pod"]
+			regex         = "b"
+			action        = "drop"
+		}
+	}
+}
+
+loki.source.api "in" {
+	forward_to = [loki.process.direct.receiver]
+
+	http {
+		listen_address = "127.0.0.1"
+		listen_port    = encoding.from_json(sys.env("LOGS_PORT"))
+	}
+}
+
+loki.process "direct" {
+	forward_to = [loki.write.out.receiver]
+
+	stage.tenant {
+		label = "team"
+	}
+
+	stage.drop {
+		expression = "debug"
+	}
+}
+
+loki.source.api "queued" {
+	forward_to = [loki.process.queued.receiver]
+
+	http {
+		listen_address = "127.0.0.1"
+		listen_port    = encoding.from_json(sys.env("QUEUED_PORT"))
+	}
+}
+
+loki.process "queued" {
+	forward_to = [loki.write.out.receiver]
+
+	stage.multiline {
+		firstline     = "."
+		max_wait_time = "100ms"
+	}
+
+	stage.tenant {
+		value = "queued"
+	}
+
+	stage.drop {
+		expression = "debug"
+	}
+}
+
+loki.write "out" {
+	endpoint {
+		url        = "http://" + sys.env("BACKEND") + "/write"
+		tenant_id  = "fallback"
+		batch_wait = "100ms"
+	}
+}
+
+otelcol.receiver.otlp "in" {
+	http {
+		endpoint = "127.0.0.1:" + sys.env("OTLP_PORT")
+	}
+
+	output {
+		metrics = [otelcol.processor.tenant.in.input]
+		traces  = [otelcol.processor.tenant.in.input, otelcol.exporter.otlphttp.copy.input]
+	}
+}
+
+otelcol.processor.tenant "in" {
+	from_resource = "team"
+
+	output {
+		metrics = [otelcol.exporter.otlphttp.out.input]
+		traces  = [otelcol.exporter.otlphttp.out.input]
+	}
+}
+
+otelcol.exporter.otlphttp "out" {
+	client {
+		endpoint = "http://" + sys.env("BACKEND")
+	}
+}
+
+otelcol.exporter.otlphttp "copy" {
+	client {
+		endpoint = "http://" + sys.env("BACKEND")
+	}
+}
+"#;
+
+const EXPOSITION: &str = "load{namespace=\"shop\",pod=\"a\"} 1\n\
+                          load{namespace=\"shop\",pod=\"b\"} 1\n\
+                          load 1\n";
+
+/// Starts a node whose destinations accept everything. Returns it with its three receivers' ports.
+async fn start_accepting(configuration: &str) -> (TestCluster, TestNode, Vec<SocketAddr>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let backend = listener.local_addr().unwrap();
+    let router = Router::new().route("/metrics", get(async || EXPOSITION));
+    let router = router.fallback(async |_: Bytes| StatusCode::OK);
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let ports = ports::free(3).unwrap();
+    let names = ["LOGS_PORT", "QUEUED_PORT", "OTLP_PORT"].into_iter();
+    let environment = names
+        .zip(ports.iter().map(|address| address.port().to_string()))
+        .chain([("BACKEND", backend.to_string())])
+        .map(|(name, value)| (name.to_owned(), value.into()));
+    let cluster = TestCluster::new(1, configuration);
+    let mut node = cluster.launch_with(0, "node", &[], environment.collect());
+    node.ready().await;
+    (cluster, node, ports)
+}
+
+async fn post_json(address: SocketAddr, path: &str, body: Value) {
+    let (address, headers) = (address.to_string(), [("content-type", "application/json")]);
+    until("the request is accepted", async || {
+        let response = http_request(&address, Method::POST, path, &headers, body.to_string());
+        response.await.is_ok_and(|response| response.0 < 300)
+    })
+    .await;
+}
+
+/// Waits until the CSV report has these lines. `*` matches any field, and `N*` a multiple of the
+/// number of scrapes.
+async fn until_rows(node: &TestNode, expected: &[&str]) {
+    until(&format!("the report is {expected:#?}"), async || {
+        let (_, text) = run_report(node, "csv");
+        eprintln!("{text}");
+        let rows = Vec::from_iter(text.lines().skip(1));
+        let mut scrapes = None;
+        let mut matches = |(actual, expected): (&str, &str)| match expected.strip_suffix('*') {
+            None => actual == expected,
+            Some("") => true,
+            Some(factor) => {
+                let (actual, factor): (u64, u64) =
+                    (actual.parse().unwrap(), factor.parse().unwrap());
+                actual == factor * *scrapes.get_or_insert(actual / factor)
+            }
+        };
+        let mut fields = rows
+            .iter()
+            .zip(expected)
+            .flat_map(|(row, expected)| row.split(',').zip(expected.split(',')));
+        rows.len() == expected.len() && fields.all(&mut matches)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scraped_series_count_as_received_and_unknown_tenant_is_an_error() {
+    let configuration = r#"
+        tenancy { }
+
+        prometheus.scrape "in" {
+            targets         = [{"__address__" = sys.env("BACKEND")}]
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+            forward_to      = [prometheus.remote_write.all.receiver]
+        }
+
+        prometheus.remote_write "all" {
+            endpoint {
+                url = "http://" + sys.env("BACKEND") + "/write"
+            }
+        }
+    "#;
+    let (_cluster, node, _) = start_accepting(configuration).await;
+    until_rows(
+        &node,
+        &[",metrics,prometheus.remote_write.all,8*,8*,*,*,8,8"],
+    )
+    .await;
+
+    let server = format!("--server={}", node.admin);
+    let report = |tenant| capture(corten().args(["cost", "report", tenant, &server]));
+    assert!(report("--tenant=").0.success());
+    let (status, text) = report("--tenant=nope");
+    assert_eq!(status.code(), Some(1));
+    assert!(text.starts_with("unknown tenant \"nope\""), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn received_data_counts_for_its_assigned_tenant() {
+    for tenancy in ["tenancy { }", ""] {
+        let configuration = format!("{tenancy}{ASSIGNING_CONFIGURATION}");
+        let (_cluster, node, ports) = start_accepting(&configuration).await;
+
+        let values = json!([["1", "error"], ["2", "debug"]]);
+        let streams = json!({"streams": [
+            {"stream": {"team": "web"}, "values": values},
+            {"stream": {"app": "api"}, "values": [["1", "error"]]},
+        ]});
+        post_json(ports[0], "/loki/api/v1/push", streams.clone()).await;
+        post_json(ports[1], "/loki/api/v1/push", streams).await;
+        let resource = json!({"attributes": [{"key": "team", "value": {"stringValue": "otel"}}]});
+        let gauge = json!({"name": "load", "gauge": {"dataPoints": [{"asDouble": 1}]}});
+        let metrics = json!([{"resource": resource, "scopeMetrics": [{"metrics": [gauge]}]}]);
+        post_json(ports[2], "/v1/metrics", json!({"resourceMetrics": metrics})).await;
+        let span = json!({"traceId": "1".repeat(32), "spanId": "1".repeat(16), "name": "get"});
+        let spans = json!([{"resource": resource, "scopeSpans": [{"spans": [span]}]}]);
+        post_json(ports[2], "/v1/traces", json!({"resourceSpans": spans})).await;
+
+        let rows = [
+            (",metrics,prometheus.remote_write.all,6*,6*,*,*", "6,6"),
+            (",metrics,prometheus.remote_write.reduced,6*,6*,*,*", "6,6"),
+            (",traces,otelcol.exporter.otlphttp.copy,,1,,*", ","),
+            ("fallback,logs,loki.write.out,1,1,5,5", ","),
+            ("otel,metrics,otelcol.exporter.otlphttp.out,1,1,*,*", "1,1"),
+            ("otel,traces,otelcol.exporter.otlphttp.out,1,1,*,*", ","),
+            ("queued,logs,loki.write.out,3,2,15,10", ","),
+            ("shop,metrics,prometheus.remote_write.all,2*,2*,*,*", "2,2"),
+            (
+                "shop,metrics,prometheus.remote_write.reduced,2*,1*,*,*",
+                "2,1",
+            ),
+            ("web,logs,loki.write.out,2,1,10,5", ","),
+        ];
+        let rows = rows.map(|(totals, series)| match tenancy {
+            "" => format!("{totals},,"),
+            _ => format!("{totals},{series}"),
+        });
+        until_rows(&node, &rows.each_ref().map(String::as_str)).await;
+
+        let metrics = node.get("/metrics").await;
+        for series in [
+            r#"accepted_items_total{tenant="",signal="logs"} 6"#,
+            r#"reassigned_items_total{tenant="",direction="out",signal="logs"} 6"#,
+            r#"reassigned_items_total{tenant="web",direction="in",signal="logs"} 2"#,
+        ] {
+            assert!(
+                metrics.contains(&format!("corten_tenant_{series}\n")),
+                "{metrics}"
+            );
+        }
+        assert!(!metrics.contains(r#"corten_tenant_accepted_items_total{tenant="web""#));
+    }
 }

@@ -121,7 +121,7 @@ impl PipelineStage for DroppingLimit {
     fn run(&self, mut lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let before = lines.len();
         let mut values: BTreeMap<String, u64> = BTreeMap::new();
-        lines.retain(|line| match &self.label {
+        let mut is_allowed = |line: &PipelineLine| match &self.label {
             None => self.allows(""),
             Some((name, _)) => line.labels.get(name).is_none_or(|value| {
                 let allows = self.allows(value);
@@ -130,7 +130,10 @@ impl PipelineStage for DroppingLimit {
                 }
                 allows
             }),
-        });
+        };
+        for line in lines.extract_if(.., |line| !is_allowed(line)) {
+            pass.record_dropped_tenant(&line);
+        }
         pass.dropped(Some(&self.reason), before - lines.len());
         if let Some((_, dropped)) = self.label.as_ref().filter(|_| !values.is_empty()) {
             let dropped = dropped.clone();

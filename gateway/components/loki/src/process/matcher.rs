@@ -102,6 +102,9 @@ impl PipelineStage for ConditionalPipeline {
             }
         }
         let Some(pipeline) = &self.pipeline else {
+            for line in &picked {
+                pass.record_dropped_tenant(line);
+            }
             pass.dropped(Some(&self.reason), picked.len());
             return others;
         };

@@ -9,8 +9,9 @@ use std::{
 };
 
 use engine::{
-    batch::{CommitEffects, WorkingMemory},
+    batch::{CommitEffects, TENANT_LABEL, WorkingMemory},
     graph::{ComponentContext, ComponentError},
+    tenancy::SignalUsage,
 };
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -62,6 +63,9 @@ impl<S: LineStage> PipelineStage for S {
             }
             let retains = self.apply(line);
             pass.memory.release(bytes);
+            if !retains {
+                pass.record_dropped_tenant(line);
+            }
             retains
         });
         pass.dropped(self.reason(), before - lines.len());
@@ -115,6 +119,8 @@ pub(super) struct PipelinePass<'u> {
     pub(super) has_skipped_line: bool,
     /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
+    /// The dropped lines that had a tenant label, by its value.
+    pub(super) dropped_by_tenant: BTreeMap<String, SignalUsage>,
     /// Counter updates to apply once the output is durable.
     pub(super) effects: CommitEffects,
 }
@@ -132,6 +138,7 @@ impl<'u> PipelinePass<'u> {
             added_bytes: 0,
             has_skipped_line: false,
             drops: BTreeMap::new(),
+            dropped_by_tenant: BTreeMap::new(),
             effects: CommitEffects::default(),
         }
     }
@@ -144,6 +151,22 @@ impl<'u> PipelinePass<'u> {
     /// Whether the output is discarded, and the same lines are processed again.
     pub(super) fn is_dry_run(&self) -> bool {
         self.pending_blocks.is_dry_run()
+    }
+
+    /// Records the tenant of a dropped line, because the saving belongs to that tenant.
+    pub(super) fn record_dropped_tenant(&mut self, line: &PipelineLine) {
+        let Some(name) = line.labels.get(TENANT_LABEL) else {
+            return;
+        };
+        let usage = SignalUsage {
+            bytes: line.entry.size(),
+            items: 1,
+        };
+        if let Some(total) = self.dropped_by_tenant.get_mut(name) {
+            *total += usage;
+        } else {
+            self.dropped_by_tenant.insert(name.to_owned(), usage);
+        }
     }
 
     /// Records dropped lines.

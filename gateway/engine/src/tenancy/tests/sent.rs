@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::batch::{Payload, PrometheusPayload};
 
 const FIVE: SignalUsage = SignalUsage {
     bytes: 50,
@@ -54,6 +55,61 @@ fn totals_survive_crashes_and_omit_what_an_earlier_version_accepted() {
         receive_and_send(&node, "out#a b");
         wal.close();
     }
+}
+
+#[test]
+fn reassigned_totals_survive_crashes_and_leave_accepted_ones_unchanged() {
+    let storage = tempfile::tempdir().unwrap();
+    let [previous, assigned] = ["a", "b"].map(Tenant::sanitize);
+    let assignments = TenantAssignments::of_parts(Signal::Logs, vec![(assigned, FIVE.into())]);
+    for run in 1..4 {
+        let (node, wal) = start(storage.path());
+        receive_and_send(&node, "out");
+        for (counter, count) in node.reassigned_increments(&previous, &assignments) {
+            counter.add(count);
+        }
+        node.count_assignments(&previous, &assignments, true);
+
+        let usage = node.usage();
+        let items = |name: &str| {
+            let received = usage[name].net_received(Signal::Logs);
+            (usage[name].logs.items, received.items)
+        };
+        assert_eq!([items("a"), items("b")], [(5 * run, 0), (0, 5 * run)]);
+        wal.close();
+    }
+}
+
+#[tokio::test]
+async fn series_over_the_limit_are_not_received() {
+    let mut writer = protos::prometheus::SeriesWriter::new();
+    for pod in 0..10 {
+        let (mut set, mut labels) = (protos::prometheus::LabelSet::new(), Vec::new());
+        set.push("__name__", "load");
+        set.push("pod", &pod.to_string());
+        set.encode(&mut labels).unwrap();
+        writer.sample(&labels, 1.0, 1000, None);
+    }
+    let (body, written) = writer.take();
+    let payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
+    let node = new_registry(&Arc::new(TenantPolicy {
+        limits: LimitTable {
+            defaults: TenantLimits {
+                active_series: Some(4),
+                ..TenantLimits::default()
+            },
+            ..LimitTable::default()
+        },
+        counts_series: true,
+        ..TenantPolicy::default()
+    }));
+
+    let context = loki_batch("a", 0..0).context;
+    let (tenant, received) = (context.tenant.clone(), node.measure(&payload));
+    let mut staged = run_guard(&node, Batch { context, payload }).await;
+    staged.assign(Signal::Metrics, vec![(tenant.clone(), received)]);
+    node.count_assignments(&tenant, &staged.effects.assignments, false);
+    assert_eq!(node.series_of("a").unwrap().received.estimate(), 4);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,6 +24,8 @@ pub(super) async fn forward_derived(
     batch.context.owned_since = 0;
     let mut staged = output.consume(batch).await?;
     staged.mark_as_subset();
+    // Derived items were never received.
+    staged.effects.assignments = engine::tenancy::TenantAssignments::default();
 
     // Rejections of derived items do not apply to the sender's items.
     Ok(StagedWrites {

@@ -115,7 +115,12 @@ impl Consumer for Component {
 
             let mut staged = StagedWrites::nothing();
             for part in batch.split_by_tenant(TENANT_LABEL)? {
-                staged.add_part(self.convert_batch(part).await?);
+                let tenant = part.context.tenant.clone();
+                let data = self.ctx.services().tenants().measure(&part.payload);
+                let signal = part.signal();
+                let mut writes = self.convert_batch(part).await?;
+                writes.assign(signal, vec![(tenant, data)]);
+                staged.add_part(writes);
             }
             Ok(staged)
         })
