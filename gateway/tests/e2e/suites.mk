@@ -89,6 +89,7 @@ lost-node:          tested    ; $(E2E)/kafka/run-log lost_node $(TESTED)
 memory:             tools     ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --include-ignored --nocapture
 memory-limit:       optimised ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(ARGS)
 prometheus:         tested    ; $(E2E)/prometheus/run $(TESTED)
+query-pairs:        tested    ; $(E2E)/query_cost/run $(TESTED) $(TOOLS) pairs $(ARGS)
 real-kubelet:       optimised ; $(E2E)/real_kubelet/run $(CORTEN) $(TOOLS) $(ARGS)
 sdk:                tested    ; $(E2E)/sdk/run $(TESTED)
 sick-node:          tested    ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
@@ -202,6 +203,10 @@ pod-churn: optimised kubernetes-tools
 prometheus3: tested
 	go build -C $(E2E)/prometheus/server -o $(TOOLS)/$@ .
 	$(PYTHON) $(E2E)/prometheus/prometheus3.py $(TESTED) $(TOOLS)/$@
+
+query-cost: tested kubernetes-tools
+	$(if $(KUBE_PROMETHEUS),,$(error KUBE_PROMETHEUS is the directory manifests of kube-prometheus))
+	PATH=$(KUBERNETES)/bin:$$PATH $(E2E)/query_cost/run $(TESTED) $(TOOLS) kube-prometheus $(abspath $(KUBE_PROMETHEUS)) $(ARGS)
 
 rebalance: optimised
 	python3 -m venv $(TOOLS)/$@

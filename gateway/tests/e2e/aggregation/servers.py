@@ -107,12 +107,15 @@ class Testbed(contextlib.ExitStack):
 class Prometheus:
     """A server without an out-of-order window."""
 
-    def __init__(self, testbed: Testbed, name: str, config: dict[str, Any] | None = None) -> None:
+    def __init__(
+        self, testbed: Testbed, name: str, config: dict[str, Any] | None = None, binary: str = "prometheus"
+    ) -> None:
         self.port = free_port()
-        self.write_url = f"http://127.0.0.1:{self.port}/api/v1/write"
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.write_url = f"{self.url}/api/v1/write"
         (testbed.directory / f"{name}.yml").write_text(json.dumps(config or {}))
         self.process = testbed.spawn(name, [
-            "prometheus", f"--config.file={name}.yml", f"--storage.tsdb.path={name}",
+            binary, f"--config.file={name}.yml", f"--storage.tsdb.path={name}",
             f"--web.listen-address=127.0.0.1:{self.port}", "--web.enable-remote-write-receiver",
             "--enable-feature=native-histograms",
         ])

@@ -1,0 +1,79 @@
+"""Checks that `corten cost suggest` counts a million series exactly, and reports its time and peak memory."""
+
+import itertools
+import json
+import os
+import re
+import sys
+import time
+from collections.abc import Iterator
+
+import wire
+from aggregation.servers import (
+    Prometheus,
+    Testbed,
+    read_metric,
+    remote_write,
+    wait_until,
+)
+from query_commands import PROMETHEUS, parse_suggestions
+
+# The large metric needs several pages, and so does its first route.
+ROUTE_SERIES = [200_000] + [4_000] * 100
+SMALL_METRICS = {f"small_{number:03}": 500 + number for number in range(500)}
+SMALL_METRICS["medium"] = 400_000 - sum(SMALL_METRICS.values())
+REQUEST_SERIES = 5_000
+
+
+def generate_labels() -> Iterator[bytes]:
+    for route, count in enumerate(ROUTE_SERIES):
+        # The series of the last route lack that label.
+        route_label = wire.label("route", f"/{route}") if route < len(ROUTE_SERIES) - 1 else b""
+        name = wire.label("__name__", "requests_total")
+        for number in range(count):
+            yield name + route_label + wire.label("shard", str(number % 500)) + wire.label("user", str(number // 500))
+    for metric, count in SMALL_METRICS.items():
+        name = wire.label("__name__", metric)
+        for number in range(count):
+            yield name + wire.label("shard", str(number))
+
+
+def write_series(backend: Prometheus) -> None:
+    labels = generate_labels()
+    while batch := list(itertools.islice(labels, REQUEST_SERIES)):
+        sample = wire.sample(1, int(time.time() * 1000))
+        body = b"".join(wire.field(1, series + sample) for series in batch)
+        remote_write(backend.port, wire.snappy(body), "/api/v1/write")
+
+
+def main() -> None:
+    with Testbed(sys.argv[1]) as testbed:
+        # The type comes from a target, because Prometheus serves no metadata of remote write.
+        port = testbed.serve(lambda *_: (200, b"# TYPE requests_total counter\nrequests_total 1\n"))
+        target = {"job_name": "metadata", "scrape_interval": "5s", "static_configs": [{"targets": [f"127.0.0.1:{port}"]}]}
+        backend = Prometheus(testbed, "prometheus", {"scrape_configs": [target]}, PROMETHEUS)
+        wait_until("the target was scraped", lambda: backend.query("requests_total"))
+        write_series(backend)
+
+        queries = testbed.directory / "queries.json"
+        queries.write_text(json.dumps({"panels": [{"expr": "sum by (route) (rate(requests_total[5m]))"}]}))
+        command = [testbed.corten, "cost", "suggest", f"--queries={queries}", backend.url]
+        started = time.monotonic()
+        process = testbed.spawn("suggest", command)
+        _, status, usage = os.wait4(process.pid, 0)
+        seconds = time.monotonic() - started
+        output = (testbed.directory / "suggest.log").read_text()
+        assert status == 0, output
+
+        counted = parse_suggestions(output).series_before
+        print(f"{counted} series in {seconds:.0f} s, {usage.ru_utime + usage.ru_stime:.0f} s of CPU time")
+        print(f"peak resident memory: {usage.ru_maxrss / 1024:.0f} MiB")
+        assert counted == read_metric(backend.port, r"prometheus_tsdb_head_series\b") > 1_000_000, output
+        dropped = {name: int(count) for name, count in re.findall(r'"((?:small|medium)\w*)", +// (\d+)', output)}
+        assert dropped == SMALL_METRICS, output
+        # The scraped series is the only one with a `job`, which no rule removes.
+        assert f"// Series: {sum(ROUTE_SERIES) + 1} before, {len(ROUTE_SERIES) + 1} after." in output, output
+
+
+if __name__ == "__main__":
+    main()
