@@ -20,6 +20,8 @@ use crate::{
 struct LateFlood {
     demand: f64,
     lag: i64,
+    /// The second of its last line.
+    second: i64,
     /// The second of arrival until which they are expected.
     until: i64,
 }
@@ -131,9 +133,15 @@ impl ServiceRates {
             self.late_flood = run.allowance.map(|_| LateFlood {
                 demand: demand.min(self.bytes.rate_before(run.second)),
                 lag,
+                second: run.second,
                 until: now + lag.min(INTERVAL_SECONDS_MAX),
             });
         }
+    }
+
+    /// A flood that continues on other nodes has moved, and has not paused.
+    pub(crate) fn end_late_flood_if(&mut self, has_moved: impl FnOnce(i64) -> bool) {
+        self.late_flood.take_if(|flood| has_moved(flood.second));
     }
 
     /// Returns an allowance for the lines of `run`, if the service exceeds `level` together with

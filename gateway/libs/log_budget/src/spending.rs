@@ -11,8 +11,8 @@ const PERIOD_SECONDS: i64 = 4;
 /// The periods that are remembered and reported.
 const PERIODS: usize = 64;
 
-/// The part of its share that a flood has however much the other nodes have kept.
-const SHARE_MIN: f64 = 0.1;
+/// Less than this in a period can be the few lines of a service that no sampler holds.
+const PASSED_SECONDS: f64 = 0.25 * PERIOD_SECONDS as f64;
 
 /// The kept bytes by period, in seconds of the budget.
 #[derive(Debug, Default)]
@@ -50,9 +50,15 @@ impl BudgetSpending {
         self.on_peers.get(period_of(second)) > 0.0
     }
 
-    /// The part of a `share`, given as a fraction of the budget, that the other nodes have left.
-    pub(crate) fn remaining_part(&self, second: i64, share: f64) -> f64 {
-        let remaining = 1.0 - self.on_peers.get(period_of(second)) / PERIOD_SECONDS as f64;
-        (remaining / share).clamp(SHARE_MIN, 1.0)
+    /// Whether the other nodes have spent much of a later period. Their rates then apply to other
+    /// seconds than this one.
+    pub(crate) fn have_peers_passed(&self, second: i64, now: i64) -> bool {
+        let first = (period_of(second) + 2).max(period_of(now) - PERIODS as i64);
+        (first..=period_of(now)).any(|period| self.on_peers.get(period) >= PASSED_SECONDS)
+    }
+
+    /// The bytes that the other nodes have left of `second`, as a fraction of the budget.
+    pub(crate) fn remaining(&self, second: i64) -> f64 {
+        1.0 - self.on_peers.get(period_of(second)) / PERIOD_SECONDS as f64
     }
 }

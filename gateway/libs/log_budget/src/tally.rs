@@ -17,8 +17,8 @@ pub(crate) struct ServiceAllowance {
     pub(crate) share: f64,
     /// The whole share. A node can get all lines of a second, whatever its average part is.
     pub(crate) level: f64,
-    /// The part of `share` that other nodes have not spent on the same seconds. Only the heaviest
-    /// patterns bear the rest.
+    /// What the other nodes have left of these seconds, as a multiple of `share`. It affects only the
+    /// heaviest patterns.
     pub(crate) remaining_part: f64,
 }
 

@@ -37,6 +37,9 @@ const TENANT_BYTES: usize = size_of::<TenantBudget>() + LineSelector::BYTES;
 /// The state of a service is removed after this long without use.
 const IDLE_SECONDS: i64 = 2 * INTERVAL_SECONDS_MAX;
 
+/// The part of its share that a flood has however much the other nodes have kept.
+const REMAINING_PART_MIN: f64 = 0.1;
+
 /// The growth of the tenant's rate within a second after which the level is computed again.
 const LEVEL_TOLERANCE: f64 = 1.03;
 
@@ -237,8 +240,13 @@ impl TenantBudget {
         let mut allowance = service
             .rates
             .find_allowance(run, self.now, level, on_peers)?;
-        allowance.remaining_part =
-            (self.spending).remaining_part(run.second, allowance.share / self.budget);
+        let share_max = if self.spending.have_peers_passed(run.second, self.now) {
+            level
+        } else {
+            allowance.share
+        };
+        let share = share_max.min(self.spending.remaining(run.second) * self.budget);
+        allowance.remaining_part = (share / allowance.share).max(REMAINING_PART_MIN);
         // Without memory for the patterns, more is kept.
         if service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {
             return None;
@@ -397,7 +405,9 @@ impl TenantBudget {
             self.bucket.trim(self.now, &mut self.memory);
         }
 
-        for (hash, service) in &self.services {
+        for (hash, service) in &mut self.services {
+            (service.rates)
+                .end_late_flood_if(|second| self.spending.have_peers_passed(second, self.now));
             let (demand, lag) = service.rates.reported_demand(self.now);
             if demand > 0.0 {
                 own.add(key, *hash, lag, demand / self.budget);

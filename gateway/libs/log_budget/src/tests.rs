@@ -206,7 +206,7 @@ fn senders_that_take_the_nodes_in_turn_count_once() {
 #[test]
 fn senders_that_flush_to_random_nodes_share_the_budget() {
     // More is kept if a sender reaches each node less than once a minute.
-    for (interval, tolerance) in [(10, 0.05), (30, 0.15)] {
+    for (interval, tolerance) in [(10, 0.05), (30, 0.25)] {
         let senders = (0..6).map(|index| {
             let route = move |second: i64| {
                 let hash = xxh3_64_with_seed(&second.to_le_bytes(), index);

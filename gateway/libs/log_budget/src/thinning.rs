@@ -149,7 +149,8 @@ impl ServiceThinning {
         let (income, share) = (run.received * unreserved, allowance.share * unreserved);
         run.spent = -income;
         if income > 0.0 {
-            self.first_lines_bytes = (self.first_lines_bytes - income * FIRST_LINES_SHARE).max(0.0);
+            let repaid = income / allowance.remaining_part * FIRST_LINES_SHARE;
+            self.first_lines_bytes = (self.first_lines_bytes - repaid).max(0.0);
             self.carried = self
                 .balance
                 .clamp(BALANCE_RANGE.0 * share, BALANCE_RANGE.1 * share);

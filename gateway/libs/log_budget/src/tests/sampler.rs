@@ -156,7 +156,8 @@ fn budget_holds_through_a_rolling_restart_and_a_kill() {
     let owners: [LoadBalancer; 3] = [|_| 0, |_| 1, |_| 2];
     for owner in owners {
         let cluster = run(owner, &RESTARTS_AND_KILL);
-        assert_near(cluster.kept_budgets(10..END_SECOND), 1.0, 0.1);
+        let kept = cluster.kept_budgets(10..END_SECOND);
+        assert!((0.95..1.1).contains(&kept), "{kept}");
     }
 }
 
