@@ -4,7 +4,7 @@ mod aggregation;
 mod files;
 mod relabelling;
 
-use query_needs::{QueryConflict, QuerySet, SeriesChange};
+use query_needs::{ConflictSeverity, QueryConflict, QuerySet, SeriesChange};
 use syntax::{
     Diagnostic, Diagnostics,
     ast::{Block, Body},
@@ -57,13 +57,14 @@ pub(crate) fn check_rules(
     let names: &[&str] = match component.name {
         "prometheus.relabel" => &["rule"],
         "otelcol.processor.filter" => &["metric_conditions", "metrics"],
+        "otelcol.processor.transform" => &["metric_statements"],
         _ => &SERIES_RULE_BLOCKS,
     };
     let nested = body.blocks().map(|block| &block.body);
     for body in [body].into_iter().chain(nested) {
         for rule in locate_rules(component, body, names) {
             match component.name {
-                "otelcol.processor.filter" => {
+                "otelcol.processor.filter" | "otelcol.processor.transform" => {
                     let reason = "backends translate the names of OTLP metrics".to_owned();
                     rule.report(&RuleEffect::Unknown(reason), queries, diagnostics);
                 }
@@ -115,17 +116,23 @@ impl LocatedRule<'_> {
         };
 
         let conflicts = queries.find_conflicts(change);
-        let (errors, warnings) = conflicts.split_at(conflicts.partition_point(|it| !it.is_warning));
-        if !errors.is_empty() {
-            let message = format!("{name} can change the result of {}", count_queries(errors));
-            let error = Diagnostic::error(self.component.source, self.block.header(), message);
-            found.push(with_queries(error, errors));
+        for group in conflicts.chunk_by(|one, other| one.severity == other.severity) {
+            let count = count_queries(group);
+            let diagnostic = match group[0].severity {
+                ConflictSeverity::Error => {
+                    let message = format!("{name} can change the result of {count}");
+                    Diagnostic::error(self.component.source, self.block.header(), message)
+                }
+                ConflictSeverity::Unjudged => self.warning(format!(
+                    "cannot judge {name} for {count}, because that depends on the series"
+                )),
+                ConflictSeverity::Warning => self.warning(format!(
+                    "{name} can change the result of {count} unless you adjust a setting"
+                )),
+            };
+            found.push(with_queries(diagnostic, group));
         }
-        if !warnings.is_empty() {
-            let message = format!("{name} needs a check of {}", count_queries(warnings));
-            found.push(with_queries(self.warning(message), warnings));
-        }
-        errors.is_empty()
+        (conflicts.first()).is_none_or(|it| it.severity != ConflictSeverity::Error)
     }
 }
 

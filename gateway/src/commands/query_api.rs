@@ -54,6 +54,10 @@ impl QueryApi {
         options: &ConnectionOptions,
     ) -> Result<Self, CommandError> {
         let (url, client) = backend_client(url, options)?;
+        if url.query().is_some() {
+            // It is not quoted, because it may have a token.
+            return Err("the backend's URL must not have a query string".into());
+        }
         let mut headers = HeaderMap::new();
         if let Some(tenant) = tenant {
             let tenant = HeaderValue::from_str(tenant)

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use flate2::read::MultiGzDecoder;
 use query_needs::QuerySet;
 use tokio::{sync::Mutex, time::Instant};
 use walkdir::{DirEntry, WalkDir};
@@ -17,15 +18,19 @@ use crate::error::CommandError;
 /// A rotated query log has a number or a date after its extension.
 const EXTENSIONS: [&str; 6] = ["json", "jsonl", "log", "rules", "yaml", "yml"];
 
-/// The largest file for a command, and for a node, whose memory budget does not cover it.
+/// The largest file for a command, and for a node, whose memory budget does not cover its queries.
 const COMMAND_FILE_BYTES_MAX: u64 = 1 << 30;
 const NODE_FILE_BYTES_MAX: u64 = 16 << 20;
+const NODE_QUERIES_MAX: usize = 10_000;
+
+/// The most files without a query that a message names.
+const NAMED_FILES_MAX: usize = 5;
 
 /// How long a node uses the files that it has read.
 const NODE_CACHE_AGE_MAX: Duration = Duration::from_mins(1);
 
 /// The queries of some files.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct QueryFiles {
     pub(crate) queries: QuerySet,
     /// The queries and files that could not be read as written.
@@ -35,58 +40,73 @@ pub(crate) struct QueryFiles {
 impl QueryFiles {
     /// Fails if a file cannot be read, or if there is no query at all.
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, CommandError> {
-        Self::read_within(paths, COMMAND_FILE_BYTES_MAX)
+        Self::read_within(paths, QuerySet::default(), COMMAND_FILE_BYTES_MAX)
     }
 
-    fn read_within(paths: &[PathBuf], bytes_max: u64) -> Result<Self, CommandError> {
-        let mut files = Self::default();
+    fn read_within(
+        paths: &[PathBuf],
+        mut queries: QuerySet,
+        bytes_max: u64,
+    ) -> Result<Self, CommandError> {
+        let mut without_queries = Vec::new();
         for root in paths {
-            let mut found = 0;
             // A mounted ConfigMap has each file a second time, in a hidden directory.
             let entries = WalkDir::new(root).follow_links(true).sort_by_file_name();
             for entry in entries.into_iter().filter_entry(|entry| !is_hidden(entry)) {
                 let entry = entry.map_err(|error| format!("cannot read the queries: {error}"))?;
-                if !entry.file_type().is_dir() && (entry.depth() == 0 || has_extension(&entry)) {
-                    found += files.read_file(entry.path(), bytes_max)?;
+                if entry.file_type().is_dir() {
+                    continue;
                 }
-            }
-            if found == 0 {
-                files
-                    .doubts
-                    .push(format!("{} has no PromQL query", root.display()));
+                let name = entry.path().display().to_string();
+                let is_read = entry.depth() == 0 || has_extension(&entry);
+                if !is_read || queries.read(&name, &read_text(entry.path(), bytes_max)?)? == 0 {
+                    without_queries.push(name);
+                }
             }
         }
 
-        if files.queries.queries().is_empty() {
+        let mut names = without_queries[..without_queries.len().min(NAMED_FILES_MAX)].join(", ");
+        if let Some(more @ 1..) = without_queries.len().checked_sub(NAMED_FILES_MAX) {
+            names += &format!(" and {more} more files");
+        }
+        if queries.queries().is_empty() {
+            let place = if names.is_empty() {
+                "an empty directory"
+            } else {
+                &names
+            };
             let message = format!(
-                "found no query: {}; --queries takes rule files, PrometheusRule objects, Grafana \
-                 dashboards and query logs, and reads the files in a directory that end in .{}",
-                files.doubts.join(", and "),
+                "found no query in {place}; --queries takes rule files, PrometheusRule objects, \
+                 Grafana dashboards and query logs, and reads the files in a directory that end in .{}",
                 EXTENSIONS.join(", .")
             );
             return Err(message.into());
         }
-        files.doubts.extend(files.queries.doubts());
-        Ok(files)
+        let mut doubts = queries.doubts();
+        doubts.extend((!names.is_empty()).then(|| format!("found no query in {names}")));
+        Ok(Self { queries, doubts })
     }
+}
 
-    fn read_file(&mut self, path: &Path, bytes_max: u64) -> Result<usize, CommandError> {
-        let name = path.display().to_string();
-        let mut bytes = Vec::new();
-        let file = File::open(path).and_then(|file| {
-            let size = file.metadata()?.len();
-            if size > bytes_max {
-                return Ok(size);
-            }
-            Ok(file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64)
-        });
-        if file.map_err(|error| format!("cannot read {name}: {error}"))? > bytes_max {
-            let limit = bytes_max >> 20;
-            return Err(format!("{name} is larger than the limit of {limit} MiB; split it").into());
+fn read_text(path: &Path, bytes_max: u64) -> Result<String, CommandError> {
+    let name = path.display();
+    let mut bytes = Vec::new();
+    let size = File::open(path).and_then(|file| {
+        let size = file.metadata()?.len();
+        if size > bytes_max {
+            return Ok(size);
         }
-        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
-        Ok(self.queries.read(&name, &text)?)
+        let reader: Box<dyn Read> = match path.extension() {
+            Some(extension) if extension == "gz" => Box::new(MultiGzDecoder::new(file)),
+            _ => Box::new(file),
+        };
+        Ok(reader.take(bytes_max + 1).read_to_end(&mut bytes)? as u64)
+    });
+    if size.map_err(|error| format!("cannot read {name}: {error}"))? > bytes_max {
+        let limit = bytes_max >> 20;
+        return Err(format!("{name} is larger than the limit of {limit} MiB; split it").into());
     }
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }
 
 fn is_hidden(entry: &DirEntry) -> bool {
@@ -95,7 +115,9 @@ fn is_hidden(entry: &DirEntry) -> bool {
 
 fn has_extension(entry: &DirEntry) -> bool {
     let name = entry.file_name().to_string_lossy().to_lowercase();
-    let name = name.trim_end_matches(|it: char| it.is_ascii_digit() || ".-_".contains(it));
+    let name = name
+        .trim_end_matches(".gz")
+        .trim_end_matches(|it: char| it.is_ascii_digit() || ".-_".contains(it));
     name.rsplit_once('.')
         .is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
 }
@@ -128,7 +150,13 @@ impl NodeQueries {
         cached.take_if(|(read_at, _)| read_at.elapsed() > NODE_CACHE_AGE_MAX);
         if cached.is_none() {
             let paths = self.paths.clone();
-            let read = move || QueryFiles::read_within(&paths, NODE_FILE_BYTES_MAX);
+            let read = move || {
+                QueryFiles::read_within(
+                    &paths,
+                    QuerySet::with_limit(NODE_QUERIES_MAX),
+                    NODE_FILE_BYTES_MAX,
+                )
+            };
             let files = tokio::task::spawn_blocking(read).await;
             let files = files.unwrap_or_else(|error| Err(error.into()));
             *cached = Some((

@@ -63,8 +63,8 @@ pub struct AggregationChange {
 pub struct QueryConflict<'a> {
     /// The query.
     pub query: &'a Query,
-    /// Whether the result is right if the query is evaluated with suitable settings.
-    pub is_warning: bool,
+    /// How certain the change is.
+    pub severity: ConflictSeverity,
     /// A clause whose subject is the query, such as `needs the label "pod"`.
     pub reason: String,
 }
@@ -81,10 +81,15 @@ impl fmt::Display for QueryConflict<'_> {
     }
 }
 
-/// The same for one use of a query.
-enum UseConflict {
-    Warning(String),
-    Error(String),
+/// How certain it is that a result changes. The most severe is the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConflictSeverity {
+    /// It changes for ordinary series.
+    Error,
+    /// It changes only if the series of one metric have different label names.
+    Unjudged,
+    /// It stays right if the query is evaluated with suitable settings.
+    Warning,
 }
 
 impl QuerySet {
@@ -101,36 +106,36 @@ impl QuerySet {
             if !names.may_overlap(&used.selector.names) {
                 continue;
             }
+            let as_error = |reason| (ConflictSeverity::Error, reason);
             let found = match change {
-                SeriesChange::Drop(metrics) => judge_drop(metrics, used).map(UseConflict::Error),
+                SeriesChange::Drop(metrics) => judge_drop(metrics, used).map(as_error),
                 SeriesChange::RemoveLabels { labels, .. } => {
-                    judge_removal(labels, used).map(UseConflict::Error)
+                    judge_removal(labels, used).map(as_error)
                 }
                 SeriesChange::Aggregate(change) => change.judge(query, used),
             };
-            let (is_warning, reason) = match found {
-                Some(UseConflict::Warning(reason)) => (true, reason),
-                Some(UseConflict::Error(reason)) => (false, reason),
-                None => continue,
+            let Some((severity, reason)) = found else {
+                continue;
             };
 
             let is_same_query = |last: &QueryConflict<'_>| std::ptr::eq(last.query, query);
-            conflicts.pop_if(|last| is_same_query(last) && last.is_warning && !is_warning);
+            conflicts.pop_if(|last| is_same_query(last) && severity < last.severity);
             if !conflicts.last().is_some_and(is_same_query) {
                 conflicts.push(QueryConflict {
                     query,
-                    is_warning,
+                    severity,
                     reason,
                 });
             }
         }
-        conflicts.sort_by_key(|it| (it.is_warning, !it.reason.starts_with(NEEDS_LABEL)));
+        conflicts.sort_by_key(|it| (it.severity, !it.reason.starts_with(NEEDS_LABEL)));
         conflicts
     }
 
     /// Whether no result of a query can change, apart from warnings.
     pub fn allows(&self, change: &SeriesChange) -> bool {
-        (self.find_conflicts(change).iter()).all(|conflict| conflict.is_warning)
+        (self.find_conflicts(change).iter())
+            .all(|conflict| conflict.severity == ConflictSeverity::Warning)
     }
 
     /// Returns the first of the `candidates` with which a rule may remove `labels` from `metrics`.
@@ -214,7 +219,7 @@ impl AggregationChange {
         is_kept || label == NAME || BOUND_LABELS.contains(&label)
     }
 
-    fn judge(&self, query: &Query, used: &SeriesUse) -> Option<UseConflict> {
+    fn judge(&self, query: &Query, used: &SeriesUse) -> Option<(ConflictSeverity, String)> {
         // An output has none of the removed labels, so those cannot tell it from the query's series.
         // Rules skip quantiles.
         if !self
@@ -228,17 +233,26 @@ impl AggregationChange {
         if self.rule.keep_input {
             let is_pattern = used.selector.names.values().is_none() && !used.is_label_listing();
             let reason = format!("selects {metric} by a pattern, which may also select the output");
-            return is_pattern.then_some(UseConflict::Error(reason));
+            return is_pattern.then_some((ConflictSeverity::Error, reason));
         }
         if !self.rule.suffix.is_empty() && !used.is_label_listing() {
             let reason = format!("reads {metric}, which the suffix renames");
-            return Some(UseConflict::Error(reason));
+            return Some((ConflictSeverity::Error, reason));
         }
 
-        match self.find_error(query, used, &metric) {
-            Some(reason) => Some(UseConflict::Error(reason)),
-            None => self.find_warning(query, used).map(UseConflict::Warning),
+        if let Some(reason) = self.find_error(query, used, &metric) {
+            return Some((ConflictSeverity::Error, reason));
         }
+        if self.keeps(INSTANCE)
+            && let Reduction::SummedRate(Grouping::Without(_), _)
+            | Reduction::Combined(_, Grouping::Without(_)) = used.reduction
+        {
+            let reason = format!(
+                "returns the label corten_aggregated if a series of {metric} lacks all removed labels"
+            );
+            return Some((ConflictSeverity::Unjudged, reason));
+        }
+        Some((ConflictSeverity::Warning, self.find_warning(query, used)?))
     }
 
     fn find_error(&self, query: &Query, used: &SeriesUse, metric: &str) -> Option<String> {
@@ -279,8 +293,7 @@ impl AggregationChange {
         if aggregation == Aggregation::Avg && !self.has_one_output_per_group(used, grouping) {
             return Some(format!("would average the averages of {metric}"));
         }
-        (self.find_missing_label_error(grouping, metric))
-            .or_else(|| self.find_resolution_error(query, used))
+        (self.find_collision(metric)).or_else(|| self.find_resolution_error(query, used))
     }
 
     /// Whether each group of the query has either one output of the rule, or none of its inputs.
@@ -290,23 +303,14 @@ impl AggregationChange {
             && (used.selector.names.values()).is_some_and(|names| names.len() == 1)
     }
 
-    /// A series that lacks all removed labels has the same labels as an output. The rule either
-    /// marks that output, or does not select the series and so collides with it.
-    fn find_missing_label_error(&self, grouping: &Grouping, metric: &str) -> Option<String> {
-        if !self.keeps(INSTANCE) {
-            return None;
-        }
+    /// A series that lacks a label which the rule requires and removes has the labels of an output.
+    fn find_collision(&self, metric: &str) -> Option<String> {
         let is_required = |label: &&str| !self.keeps(label) && self.selector.requires(label);
-        if let Some(label) = self.selector.labels().find(is_required) {
-            return Some(format!(
+        let label = self.selector.labels().find(is_required)?;
+        self.keeps(INSTANCE).then(|| {
+            format!(
                 "reads series of {metric} that collide with the output if they lack the label \
                  {label:?}; keep that label, or also remove {INSTANCE:?}"
-            ));
-        }
-        matches!(grouping, Grouping::Without(_)).then(|| {
-            format!(
-                "returns the label corten_aggregated for series of {metric} that lack the removed \
-                 labels; group it with by"
             )
         })
     }

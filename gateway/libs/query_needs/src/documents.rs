@@ -49,6 +49,9 @@ pub enum DocumentError {
     /// The YAML is invalid.
     #[error("{0} is not valid YAML: {1}")]
     Yaml(String, Box<serde_saphyr::Error>),
+    /// The set has more queries than its limit.
+    #[error("{0} brings the number of queries above the limit of {1}")]
+    TooManyQueries(String, usize),
 }
 
 /// What a value inherits from the objects around it.
@@ -76,21 +79,39 @@ impl QuerySet {
             file,
             ..ValueContext::default()
         };
-        if text.trim_start().starts_with(['{', '[']) {
-            for document in serde_json::Deserializer::from_str(text).into_iter() {
-                match document {
-                    Ok(document) => self.visit(&document, &context)?,
-                    // Prometheus may be writing the last line of its log.
-                    Err(error) if error.is_eof() && self.occurrences > before => break,
-                    Err(error) => return Err(DocumentError::Json(file.to_owned(), error)),
-                }
-            }
-        } else {
+        let text = text.trim_start();
+        let (first_line, rest) = text.split_once('\n').unwrap_or((text, ""));
+        if !text.starts_with(['{', '[']) {
             for document in parse_yaml(file, text)? {
                 self.visit(&document, &context)?;
             }
+        } else if !rest.trim().is_empty() && serde_json::from_str::<Value>(first_line).is_ok() {
+            self.read_lines(text, &context)?;
+        } else {
+            let document = serde_json::from_str(text);
+            let document = document.map_err(|error| DocumentError::Json(file.to_owned(), error))?;
+            self.visit(&document, &context)?;
         }
         Ok(self.occurrences - before)
+    }
+
+    /// Reads a log, in which a crash or a write in progress can leave an incomplete line.
+    fn read_lines(&mut self, text: &str, context: &ValueContext<'_>) -> Result<(), DocumentError> {
+        let mut invalid_lines = Vec::new();
+        for (line, number) in text.lines().zip(1..) {
+            match serde_json::from_str(line) {
+                Ok(document) => self.visit(&document, context)?,
+                Err(_) if line.trim().is_empty() => {}
+                Err(_) => invalid_lines.push(number),
+            }
+        }
+        if let Some(first) = invalid_lines.first() {
+            let (file, count) = (context.file, invalid_lines.len());
+            self.unread.push(format!(
+                "{file}: skipped the lines that are not valid JSON, from line {first} ({count} in all)"
+            ));
+        }
+        Ok(())
     }
 
     fn visit(&mut self, value: &Value, outer: &ValueContext<'_>) -> Result<(), DocumentError> {
@@ -99,6 +120,9 @@ impl QuerySet {
             Value::Object(object) => object,
             _ => return Ok(()),
         };
+        if let Some(limit) = self.limit.filter(|limit| self.queries().len() > *limit) {
+            return Err(DocumentError::TooManyQueries(outer.file.to_owned(), limit));
+        }
         let context = outer.enter(object);
         self.read_embedded_files(value, context.file)?;
         self.note_library_panel(value, &context);
@@ -110,11 +134,19 @@ impl QuerySet {
             self.add_rule(name, value, &context);
         } else if let Some(query) = text_of("expr").or_else(|| context.variable_query(value)) {
             self.add_panel_query(query, &context);
+        } else if context.variables.is_none() {
+            // Autoscalers, Perses and the rules API have their own names for a query.
+            let fields = object.iter();
+            let queries = fields.filter(|(field, _)| *field == "query" || field.ends_with("Query"));
+            for query in queries.filter_map(|(_, query)| query.as_str()) {
+                self.add_panel_query(query, &context);
+            }
         }
 
         for (field, inner) in object {
             if inner.is_object() || inner.is_array() {
                 let list = match field.as_str() {
+                    "params" if inner["query"].is_string() => continue,
                     "list" | "spec" | "query" => context.list,
                     field => field,
                 };
@@ -125,25 +157,39 @@ impl QuerySet {
         Ok(())
     }
 
-    /// Reads the entries of a ConfigMap, and the dashboard of Grafana's operator.
+    /// Reads the entries of a ConfigMap, and the dashboards of Grafana's operator and Helm chart.
     fn read_embedded_files(&mut self, object: &Value, file: &str) -> Result<(), DocumentError> {
-        let Some(kind @ ("ConfigMap" | "GrafanaDashboard")) = object["kind"].as_str() else {
+        if let Some(text) = object["json"]
+            .as_str()
+            .filter(|text| text.contains("\"expr\""))
+        {
+            self.read(file, text)?;
+        }
+
+        // The items of a list can lack their kind.
+        let name = object["metadata"]["name"].as_str();
+        let Some(kind) = object["kind"].as_str().or(name.map(|_| "ConfigMap")) else {
             return Ok(());
         };
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let name = name.unwrap_or_default();
         let place = format!("{file}, {kind} {name}");
-
-        let spec = &object["spec"];
-        if let Some(dashboard) = spec["json"].as_str() {
-            self.read(&place, dashboard)?;
-        } else if spec.is_object() || object["binaryData"].is_object() {
+        let is_unreadable = match kind {
+            "ConfigMap" => object["binaryData"].is_object(),
+            "GrafanaDashboard" => !object["spec"]["json"].is_string(),
+            _ => return Ok(()),
+        };
+        if is_unreadable {
             let doubt = format!("{place} has compressed or external data, which was not read");
             self.unread.push(doubt);
         }
         for (key, text) in object["data"].as_object().into_iter().flatten() {
             let text = text.as_str().unwrap_or_default();
             // The other entries can be in any format.
-            if text.contains("expr") && text.contains(':') {
+            if ["expr", "query", "Query"]
+                .iter()
+                .any(|it| text.contains(it))
+                && text.contains(':')
+            {
                 let entry = format!("{place}, entry {key}");
                 let is_document = [".json", ".yaml", ".yml"]
                     .iter()
@@ -199,6 +245,9 @@ impl QuerySet {
                 r#"\{{\{{[^{{}}"`]*?(?:\bquery\b[^{{}}"`]*({STRING})|({STRING})[^{{}}]*\|\s*query\b)"#
             ))
         });
+        static CALL: LazyLock<Regex> = LazyLock::new(|| compile(r"\{\{[^{}]*\bquery\b"));
+        static ASSIGNMENT: LazyLock<Regex> =
+            LazyLock::new(|| compile(&format!(r":=[\s(]*(?:printf?\s+)?({STRING})")));
         static FORMAT_VERB: LazyLock<Regex> = LazyLock::new(|| compile("%[sv]"));
 
         let Some(text) = rule["expr"].as_str() else {
@@ -217,7 +266,16 @@ impl QuerySet {
 
         let templates = [&rule["annotations"], &rule["labels"]].map(Value::as_object);
         for (field, template) in templates.into_iter().flatten().flatten() {
-            for found in TEMPLATE_QUERY.captures_iter(template.as_str().unwrap_or_default()) {
+            let template = template.as_str().unwrap_or_default();
+            // The query can also be built in a variable.
+            let pattern = if TEMPLATE_QUERY.is_match(template) {
+                &TEMPLATE_QUERY
+            } else if CALL.is_match(template) {
+                &ASSIGNMENT
+            } else {
+                continue;
+            };
+            for found in pattern.captures_iter(template) {
                 let (_, [literal]) = found.extract();
                 let text = unquote_string(literal).unwrap_or_else(|_| literal.to_owned());
                 let text = FORMAT_VERB.replace_all(&text, "$${argument}");
@@ -247,7 +305,12 @@ impl<'a> ValueContext<'a> {
         let mut context = self.clone();
         let text_of = |field: &str| object.get(field)?.as_str();
 
-        if let Some(variables) = read_variables(object) {
+        let has = |field: &str| object.contains_key(field);
+        // Rows, and some generated panels, have `panels` too.
+        let may_be_dashboard =
+            self.variables.is_none() && ["elements", "panels", "rows"].into_iter().any(has);
+        if has("templating") || may_be_dashboard {
+            let variables = read_variables(object);
             context.variables = Some(Rc::new(variables));
             context.dashboard = text_of("title");
         } else if let Some(name) = text_of("name").filter(|_| self.is_in_variables()) {
@@ -262,7 +325,13 @@ impl<'a> ValueContext<'a> {
         if let Some(group) = text_of("group").filter(|_| text_of("kind") == Some("DataQuery")) {
             context.source_type = Some(group.to_owned());
         } else if let Some(source) = object.get("datasource").filter(|it| !it.is_null()) {
-            context.source_type = context.find_source_type(source);
+            // The data source of a row has no effect, and that of a target only in a mixed panel.
+            let is_row = text_of("type") == Some("row");
+            let is_stale =
+                self.list == "targets" && self.source_type.as_deref() == Some("prometheus");
+            if !is_row && !is_stale {
+                context.source_type = context.find_source_type(source);
+            }
         }
         if let Some(offset) = text_of("query_offset").or(text_of("evaluation_delay")) {
             context.rule_offset = parse_duration(offset).unwrap_or_default();
@@ -303,14 +372,7 @@ impl<'a> ValueContext<'a> {
     }
 }
 
-/// Returns `None` if `object` is no dashboard.
-fn read_variables(object: &Map<String, Value>) -> Option<DashboardVariables> {
-    let has = |field: &str| object.contains_key(field);
-    let is_row = object.get("type").is_some_and(|kind| kind == "row") || has("collapse");
-    if !(has("templating") || has("elements") || has("rows") || has("panels") && !is_row) {
-        return None;
-    }
-
+fn read_variables(object: &Map<String, Value>) -> DashboardVariables {
     let list = |value: Option<&'_ Value>| value.and_then(Value::as_array).cloned();
     let mut variables = DashboardVariables::default();
     for input in list(object.get("__inputs")).iter().flatten() {
@@ -326,7 +388,7 @@ fn read_variables(object: &Map<String, Value>) -> Option<DashboardVariables> {
             None => variables.define(variable["type"].as_str().unwrap_or_default(), variable),
         }
     }
-    Some(variables)
+    variables
 }
 
 fn parse_yaml(file: &str, text: &str) -> Result<Vec<Value>, DocumentError> {

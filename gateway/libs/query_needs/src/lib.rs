@@ -19,12 +19,14 @@ mod series_use;
 mod tests;
 mod variables;
 
-pub use change::{AggregationChange, QueryConflict, SeriesChange};
+pub use change::{AggregationChange, ConflictSeverity, QueryConflict, SeriesChange};
 pub use documents::DocumentError;
 pub use query::Query;
 pub use query_set::QuerySet;
 pub use rule_text::{format_aggregation_rule, format_drop_rule, format_warnings, string_literal};
-pub use savings::{MetricType, SavingsPlan, SavingsPlanner, SuggestedRule, Suggestion};
+pub use savings::{
+    MetricType, SavingsPlan, SavingsPlanner, SuggestedRule, Suggestion, is_essential_metric,
+};
 pub use selector::{SeriesSelector, ValueSet};
 
 const NAME: &str = "__name__";

@@ -144,11 +144,14 @@ impl Query {
 }
 
 impl SeriesUse {
-    /// Whether it lists the values of a label in all metrics, which needs no particular metric.
+    /// Whether it lists a label's values without a selector, or those that `up` has too. It then needs
+    /// no particular metric.
     pub(crate) fn is_label_listing(&self) -> bool {
+        let is_on_up = |label: &String| label == "job" || label == "instance";
         matches!(self.reduction, Reduction::LabelValues)
             && self.selector.names.is_unbounded()
             && !self.named_labels.contains(crate::NAME)
+            && (self.named_labels.len() == 1 || self.named_labels.iter().all(is_on_up))
     }
 }
 

@@ -22,11 +22,20 @@ pub struct QuerySet {
     /// The ID and the origin of each reference to a library panel.
     pub(crate) used_panels: Vec<(String, String)>,
     pub(crate) defined_panels: HashSet<String>,
-    /// A message for each embedded file that was skipped.
+    /// A message for each part of a file that was skipped.
     pub(crate) unread: Vec<String>,
+    pub(crate) limit: Option<usize>,
 }
 
 impl QuerySet {
+    /// A set that refuses the files that would give it more than `limit` queries.
+    pub fn with_limit(limit: usize) -> Self {
+        Self {
+            limit: Some(limit),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn add(&mut self, mut query: Query) {
         // The origin appears in comments and on terminals.
         query.origin = query.origin.replace(char::is_control, " ");

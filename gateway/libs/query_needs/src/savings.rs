@@ -6,9 +6,12 @@ use std::{
 };
 
 use aggregate::Aggregation;
+use syntax::pattern;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{AggregationChange, NAME, QueryConflict, QuerySet, SeriesChange, ValueSet};
+use crate::{
+    AggregationChange, NAME, QueryConflict, QuerySet, SeriesChange, ValueSet, change::INSTANCE,
+};
 
 /// Metrics that alerts and joins rely on, whether or not a known query reads them.
 const ESSENTIAL_METRICS: [&str; 2] = ["up", "target_info"];
@@ -31,8 +34,16 @@ const KEPT_LABELS: [&str; 7] = [
     "quantile",
 ];
 
+/// A relabelling rule does not load with a longer regular expression.
+const DROP_PATTERN_BYTES_MAX: usize = 64 << 10;
+
 /// An aggregation rule that saves less than this fraction (1/n) is not worth its delay.
 const SAVING_DIVISOR: usize = 4;
+
+/// Whether a metric must not be dropped, even if no query reads it.
+pub fn is_essential_metric(name: &str) -> bool {
+    ESSENTIAL_METRICS.contains(&name) || name.starts_with(OWN_PREFIX)
+}
 
 /// The type of a metric family in a backend's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +120,8 @@ struct MetricSeries {
 struct FamilyRule {
     names: Vec<String>,
     aggregation: Aggregation,
+    /// The labels that the rule must remove.
+    required_labels: Vec<String>,
     /// Whether the rule may remove each label that was seen.
     labels: BTreeMap<String, bool>,
 }
@@ -203,8 +216,15 @@ impl<'a> SavingsPlanner<'a> {
         };
         self.families.entry(key.clone()).or_insert_with(|| {
             let metrics = ValueSet::of(&names);
+            // A query with `without` allows only a rule that removes a label from every series.
+            let mut choices = [Vec::new(), vec![INSTANCE.to_owned()]].into_iter();
+            let (aggregation, required_labels) = choices.find_map(|labels| {
+                let aggregation = self.queries.find_aggregation(&metrics, candidates, &labels);
+                aggregation.zip(Some(labels))
+            })?;
             Some(FamilyRule {
-                aggregation: self.queries.find_aggregation(&metrics, candidates, &[])?,
+                aggregation,
+                required_labels,
                 names,
                 labels: BTreeMap::new(),
             })
@@ -219,11 +239,10 @@ impl<'a> SavingsPlanner<'a> {
     /// Whether a rule may change a metric that no query reads.
     fn is_changeable(&self, name: &str, series: &MetricSeries) -> bool {
         let own_targets = self.metrics.get(OWN_BUILD_INFO).map(|it| &it.targets);
-        let is_own = name.starts_with(OWN_PREFIX)
-            || own_targets.is_some_and(|targets| !targets.is_disjoint(&series.targets));
+        let is_own = own_targets.is_some_and(|targets| !targets.is_disjoint(&series.targets));
         let is_from_backend =
             BACKEND_METRICS.contains(&name) || self.queries.recorded.contains(name);
-        !(is_own || is_from_backend || ESSENTIAL_METRICS.contains(&name) || name.is_empty())
+        !(is_own || is_from_backend || is_essential_metric(name) || name.is_empty())
     }
 
     /// Returns the rules for the series that were added.
@@ -234,17 +253,30 @@ impl<'a> SavingsPlanner<'a> {
             changeable.partition(|(name, _)| self.may_drop(name));
 
         unread.sort_by_key(|(name, series)| (Reverse(series.count), *name));
-        let metrics = unread
-            .iter()
-            .map(|(name, series)| ((*name).clone(), series.count));
-        let dropped = Suggestion {
-            rule: SuggestedRule::Drop(metrics.collect()),
-            series_before: unread.iter().map(|(_, series)| series.count).sum(),
+        let mut dropped: Vec<Vec<(String, usize)>> = Vec::new();
+        let mut pattern_bytes = 0;
+        for (name, series) in unread {
+            let bytes = pattern::quote(name).len() + "|".len();
+            pattern_bytes += bytes;
+            match dropped
+                .last_mut()
+                .filter(|_| pattern_bytes <= DROP_PATTERN_BYTES_MAX)
+            {
+                Some(metrics) => metrics.push((name.clone(), series.count)),
+                None => {
+                    pattern_bytes = bytes;
+                    dropped.push(vec![(name.clone(), series.count)]);
+                }
+            }
+        }
+        let dropped = dropped.into_iter().map(|metrics| Suggestion {
+            series_before: metrics.iter().map(|(_, series)| series).sum(),
             series_after: 0,
+            rule: SuggestedRule::Drop(metrics),
             warnings: Vec::new(),
-        };
+        });
         let aggregated = (self.families.values().flatten()).filter_map(|it| self.suggest(it));
-        let mut suggestions = Vec::from_iter([dropped].into_iter().chain(aggregated));
+        let mut suggestions = Vec::from_iter(dropped.chain(aggregated));
         suggestions.retain(|it| it.saved_series() > 0);
         suggestions.sort_by_key(|it| Reverse(it.saved_series()));
 
@@ -272,6 +304,9 @@ impl<'a> SavingsPlanner<'a> {
 
         let removed = rule.labels.iter().filter(|(_, may_remove)| **may_remove);
         let labels = Vec::from_iter(removed.map(|(label, _)| label.clone()));
+        if !rule.required_labels.iter().all(|it| labels.contains(it)) {
+            return None;
+        }
         let metrics = ValueSet::of(&rule.names);
         let change = AggregationChange::with_defaults(&metrics, rule.aggregation, &labels);
         ((series_before - series_after) * SAVING_DIVISOR >= series_before).then(|| Suggestion {
@@ -292,7 +327,8 @@ impl FamilyRule {
         if let Some(may_remove) = self.labels.get(label) {
             return *may_remove;
         }
-        let (metrics, labels) = (ValueSet::of(&self.names), [label.to_owned()]);
+        let metrics = ValueSet::of(&self.names);
+        let labels = [&self.required_labels[..], &[label.to_owned()]].concat();
         let may_remove = !KEPT_LABELS.contains(&label)
             && (queries.find_aggregation(&metrics, &[self.aggregation], &labels)).is_some();
         self.labels.insert(label.to_owned(), may_remove);

@@ -99,9 +99,15 @@ fn convert_matcher(Matcher { op, name, value }: &Matcher) -> Option<LabelMatcher
         _ if value.contains(UNKNOWN) || name.contains(UNKNOWN) => None,
         MatchOp::Equal => Some(LabelMatcher::equal(name, value)),
         MatchOp::NotEqual => Some(LabelMatcher::equal(name, value).negated()),
+        // Other patterns stay compiled, which takes many kilobytes for each query of a log.
+        _ if name != NAME && !(matches!(op, MatchOp::Re(_)) && is_list(value)) => None,
         MatchOp::Re(_) => compile_regex(name, value, false),
         MatchOp::NotRe(_) => compile_regex(name, value, true),
     }
+}
+
+fn is_list(pattern: &str) -> bool {
+    (pattern.bytes()).all(|byte| byte.is_ascii_alphanumeric() || b"_-/|".contains(&byte))
 }
 
 /// Returns the uses of a query's selectors.
@@ -191,11 +197,11 @@ fn find_reduction(aggregate: &AggregateExpr) -> Option<SeriesUse> {
 
 /// Returns a use for every metric that a query may name, although it cannot be parsed.
 pub(crate) fn guess_uses(query: &str) -> Vec<SeriesUse> {
-    /// A word with its matchers, matchers alone, or a string.
+    /// A word with its matchers, matchers alone, a string or a comment.
     static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
         let matchers = format!(r#"\{{(?:{STRING}|[^{{}}"'`])*\}}?"#);
         compile(&format!(
-            r"(?<word>[[:alpha:]_:][[:word:]:.]*)\s*(?:{matchers})?|(?<matchers>{matchers})|{STRING}"
+            r"(?<word>[[:alpha:]_:][[:word:]:.]*)\s*(?:{matchers})?|(?<matchers>{matchers})|{STRING}|#.*"
         ))
     });
 

@@ -113,6 +113,52 @@ fn gauge_needs_the_function_of_its_rule() {
     );
 }
 
+fn with_matcher(mut change: AggregationChange, matcher: LabelMatcher) -> SeriesChange {
+    change.selector = SeriesSelector::from_iter([LabelMatcher::equal(NAME, "x"), matcher]);
+    SeriesChange::Aggregate(change)
+}
+
+#[test]
+fn average_needs_all_series_of_a_group_in_one_output() {
+    let query = "avg without (instance) (x)";
+    let average = || without(Aggregation::Avg, &["instance"]);
+    let by_job = with_matcher(average(), LabelMatcher::equal("job", "a"));
+    let two_metrics = r#"avg without (instance) ({__name__=~"x|y"})"#;
+    assert_verdicts(&by_job, &[query], &[two_metrics]);
+    let by_instance = with_matcher(average(), LabelMatcher::equal("instance", "a"));
+    assert_verdicts(&by_instance, &[], &[query]);
+}
+
+#[test]
+fn query_with_without_needs_a_rule_that_removes_instance() {
+    let query = "sum without (instance, pod) (rate(x[5m]))";
+    assert_verdicts(&without_pod(Aggregation::Counter), &[query], &[]);
+    let change = SeriesChange::Aggregate(without(Aggregation::Counter, &["pod"]));
+    assert_verdicts(&change, &["sum(rate(x[5m]))"], &[query]);
+}
+
+#[test]
+fn output_must_not_collide_with_a_series_that_the_rule_skips() {
+    let query = "sum(rate(x[5m]))";
+    let rule =
+        |labels: &[&str], matcher| with_matcher(without(Aggregation::Counter, labels), matcher);
+    let of_pod = || LabelMatcher::equal("pod", "a");
+    assert_verdicts(&rule(&["pod"], of_pod()), &[], &[query]);
+    assert_verdicts(&rule(&["pod"], of_pod().negated()), &[query], &[]);
+    assert_verdicts(&rule(&["instance", "pod"], of_pod()), &[query], &[]);
+}
+
+#[test]
+fn queries_that_name_a_removed_label_are_listed_first() {
+    let queries = of_rules(&["x", r#"y{pod="a"}"#]);
+    let conflicts = queries.find_conflicts(&SeriesChange::RemoveLabels {
+        metrics: ValueSet::default(),
+        labels: ValueSet::of(["pod"]),
+    });
+    let texts = Vec::from_iter(conflicts.iter().map(|it| &it.query.text));
+    assert_eq!(texts, [r#"y{pod="a"}"#, "x"]);
+}
+
 #[test]
 fn rule_with_by_keeps_only_its_labels() {
     let mut change = without(Aggregation::Counter, &[]);
@@ -268,6 +314,23 @@ fn variable_in_a_name_needs_every_metric_that_it_can_complete() {
 }
 
 #[test]
+fn current_number_of_a_variable_is_no_part_of_a_name() {
+    let variables = json!([{"name": "n", "type": "query", "current": {"value": "1"}}]);
+    for query in ["load$n", r#"{__name__="load$n"}"#, "load$1m"] {
+        let queries = of_panel(query, variables.clone());
+        assert!(
+            !may_drop(&queries, "load5") && may_drop(&queries, "x"),
+            "{query}"
+        );
+    }
+    assert!(!may_drop(
+        &of_variable(r#"label_values({job="a"}, mountpoint)"#),
+        "x"
+    ));
+    assert!(!may_drop(&of_rules(&["# pod's\nrollup(x) # it's"]), "x"));
+}
+
+#[test]
 fn runnable_query_selects_all_values_of_its_variables() {
     let queries = of_panel(
         r#"rate(x{a="$a", b!~"$b", c="c"}[$__rate_interval])"#,
@@ -291,6 +354,7 @@ fn label_values_needs_its_label_and_its_selector() {
         ("label_values(x, pod)", false, false),
         (r#"label_values(x{pod="a"}, code)"#, false, false),
         ("label_values(job)", true, true),
+        (r#"label_values({job="a"}, instance)"#, false, true),
         ("label_values(pod)", false, true),
         ("label_names()", true, true),
         ("metrics(^x)", true, false),
@@ -352,7 +416,8 @@ fn settings_that_can_be_corrected_are_warnings() {
         assert_eq!(conflicts.len(), usize::from(expected.is_some()));
         for (conflict, expected) in conflicts.iter().zip(expected) {
             assert!(
-                conflict.is_warning && conflict.reason.contains(expected),
+                conflict.severity == ConflictSeverity::Warning
+                    && conflict.reason.contains(expected),
                 "{conflict:?}"
             );
         }

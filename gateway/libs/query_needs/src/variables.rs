@@ -36,7 +36,7 @@ pub(crate) fn compile(pattern: &str) -> Regex {
 
 /// `$name`, `${name:format}` and `[[name:format]]`. `$1` is a group of `label_replace`.
 static ANY_SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
-    let name = "([[:alpha:]_][[:word:]]*)";
+    let name = "([0-9]*[[:alpha:]][[:word:]]*|_[[:word:]]*)";
     compile(&format!(
         r"\${name}|\$\{{{name}[^{{}}]*\}}|\[\[{name}(?::[[:word:]]+)?\]\]"
     ))
@@ -63,6 +63,8 @@ static PLACES: LazyLock<Regex> = LazyLock::new(|| {
 pub(crate) struct DashboardVariables {
     /// All values that a variable can have, if the dashboard lists them.
     values: HashMap<String, Vec<String>>,
+    /// The current value of each other variable, if it is a number.
+    numbers: HashMap<String, String>,
     /// The type of each data source variable.
     pub(crate) source_types: HashMap<String, String>,
     /// Whether viewers can add any label to the selectors or groupings of all queries.
@@ -109,7 +111,7 @@ impl DashboardVariables {
             _ => {
                 let current = variable["current"]["value"].as_str().or(query);
                 let number = current.filter(|value| value.parse::<f64>().is_ok());
-                Vec::from_iter(number.map(str::to_owned))
+                return self.numbers.extend(number.map(|it| (name, it.to_owned())));
             }
         };
         if !values.is_empty() && !values.iter().any(|value| ANY_SYNTAX.is_match(value)) {
@@ -129,7 +131,10 @@ impl DashboardVariables {
             if !VARIABLES.is_match(whole.as_str()) {
                 continue;
             }
-            let mut choices = self.replace(&place, &mut ranges);
+            let is_of_name = |it: char| it.is_alphanumeric() || "_:$}".contains(it);
+            let is_in_name = query[..whole.start()].ends_with(is_of_name)
+                || query[whole.end()..].starts_with(is_of_name);
+            let mut choices = self.replace(&place, is_in_name, &mut ranges);
             if choices.len() * variants.len() > VARIANTS_MAX {
                 choices = vec![[UNKNOWN; 2].map(str::to_owned)];
             }
@@ -142,7 +147,12 @@ impl DashboardVariables {
     }
 
     /// Returns the analysed and the runnable text of each choice for one of the [`PLACES`].
-    fn replace(&self, place: &Captures<'_>, ranges: &mut Vec<VariableRange>) -> Vec<[String; 2]> {
+    fn replace(
+        &self,
+        place: &Captures<'_>,
+        is_in_name: bool,
+        ranges: &mut Vec<VariableRange>,
+    ) -> Vec<[String; 2]> {
         let text = &place[0];
         let unknown = VARIABLES.replace_all(text, UNKNOWN).into_owned();
         let both = |text: &str| [text.to_owned(), text.to_owned()];
@@ -183,7 +193,12 @@ impl DashboardVariables {
                 Some(values) => return values.iter().map(|value| both(value)).collect(),
                 // Grafana's own variables are times and durations.
                 None if name.starts_with("__") => both("300"),
-                None => both(UNKNOWN),
+                None => both(
+                    self.numbers
+                        .get(name)
+                        .filter(|_| !is_in_name)
+                        .map_or(UNKNOWN, |it| it),
+                ),
             }
         };
         vec![choice]

@@ -10,7 +10,7 @@ use std::{
 use aggregate::RuleSet;
 use axum::{extract::Query, response::Response};
 use prometheus_pipeline::aggregate::find_running_rules;
-use query_needs::{QuerySet, SeriesChange, ValueSet};
+use query_needs::{QuerySet, SeriesChange, ValueSet, is_essential_metric};
 use serde::{Deserialize, Serialize};
 use ui::{
     ALL_DESTINATIONS, AggregationRules, BudgetTable, CostBasis, CostEntry, CostOrder, CostPage,
@@ -182,7 +182,9 @@ impl ProposalLimits<'_> {
         };
         let conflicts = queries.find_conflicts(&SeriesChange::Drop(ValueSet::of([&entry.name])));
         entry.needed_by = (conflicts.first()).map(|it| (conflicts.len(), it.query.origin.clone()));
-        entry.rule.take_if(|_| !conflicts.is_empty());
+        entry
+            .rule
+            .take_if(|_| !conflicts.is_empty() || is_essential_metric(&entry.name));
     }
 }
 

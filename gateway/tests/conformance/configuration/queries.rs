@@ -29,7 +29,6 @@ fn write_queries() -> TempDir {
     let queries = directory.path().join("queries");
     fs::create_dir_all(queries.join("..data")).unwrap();
     fs::write(queries.join("..data/rules.yaml"), "[").unwrap();
-    fs::write(queries.join("README.md"), "[").unwrap();
     let utf16 = format!("\u{feff}{RULES}");
     let utf16 = Vec::from_iter(utf16.encode_utf16().flat_map(u16::to_le_bytes));
     fs::write(queries.join("rules.YML"), utf16).unwrap();
@@ -175,8 +174,27 @@ async fn validate_refuses_the_rules_that_can_change_a_result() {
 }
 
 #[tokio::test]
-async fn missing_queries_are_an_error() {
+async fn sum_without_a_label_that_some_series_may_lack_cannot_be_judged() {
     let directory = write_queries();
+    let rules = RULES.replace("by (code)", "without (pod)");
+    fs::write(directory.path().join("queries/rules.YML"), rules).unwrap();
+    let (status, text) = validate(directory.path(), &pipeline(&counter_rule("pod"), "")).await;
+    assert!(
+        status == Some(0) && text.contains("cannot judge rule 1"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn files_without_a_query_are_named() {
+    let directory = write_queries();
+    fs::write(directory.path().join("queries/README.md"), "[").unwrap();
+    let (status, text) = validate(directory.path(), "").await;
+    assert_eq!(
+        (status, text.trim()),
+        (Some(0), "warning: found no query in queries/README.md")
+    );
+
     let rules = directory.path().join("queries/rules.YML");
     for (text, expected) in [
         ("groups: []", "found no query"),

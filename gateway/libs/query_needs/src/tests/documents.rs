@@ -108,6 +108,37 @@ fn newer_dashboard_schema_is_read() {
 }
 
 #[test]
+fn no_row_or_stale_target_hides_a_query_or_a_variable() {
+    let (loki, prometheus) = (json!({"type": "loki"}), json!({"type": "prometheus"}));
+    let queries = of_file(&json!({
+        "templating": {"list": [{"name": "filters", "type": "adhoc"}]},
+        "panels": [
+            {"type": "row", "datasource": loki, "panels": [{"datasource": null, "targets": [{"expr": "a"}]}]},
+            {"datasource": prometheus, "targets": [{"datasource": loki, "expr": "b"}]},
+            {"panels": [], "targets": [{"expr": "sum(rate(x[5m]))"}]},
+        ],
+    }));
+    assert!(!may_drop(&queries, "a") && !may_drop(&queries, "b"));
+    assert!(!queries.allows(&without_pod(Aggregation::Counter)));
+}
+
+#[test]
+fn queries_are_found_in_other_programs_files() {
+    for text in [
+        "triggers: [{type: prometheus, metadata: {query: sum(x)}}]",
+        "items: [{metadata: {name: a}, data: {c.yaml: 'nodeQuery: sum by (<<.GroupBy>>) (x)'}}]",
+        r#"dashboards: {default: {a: {json: '{"panels": [{"targets": [{"expr": "x"}]}]}'}}}"#,
+        r#"{alert: A, expr: y, annotations: {a: '{{ $q := printf "x{a=%s}" 1 }}{{ query $q }}'}}"#,
+    ] {
+        let queries = read(&format!("---\n{text}"));
+        assert!(
+            !may_drop(&queries, "x") && may_drop(&queries, "z"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn library_panel_is_listed_until_it_is_read() {
     let mut queries = of_file(&json!({"panels": [{"libraryPanel": {"uid": "u", "name": "CPU"}}]}));
     assert!(queries.doubts()[0].contains(r#"library panel "CPU""#));
@@ -117,16 +148,24 @@ fn library_panel_is_listed_until_it_is_read() {
 }
 
 #[test]
-fn query_log_has_each_query_once_and_may_end_within_a_line() {
-    let entry = |query: &str| json!({"params": {"query": query, "step": 0}}).to_string() + "\n";
+fn query_log_has_each_query_once_and_may_have_incomplete_lines() {
+    let entry = |query: &str| json!({"params": {"query": query, "step": 0}}).to_string();
     let log = [
         entry("a"),
+        r#"{"params": {"qu"#.to_owned(),
         entry("b"),
         entry("a"),
-        r#"{"params": {"qu"#.to_owned(),
     ]
-    .concat();
-    assert_eq!(list(&read(&log)), ["f: a", "f: b"]);
+    .join("\n");
+    let queries = read(&log);
+    assert_eq!(list(&queries), ["f: a", "f: b"]);
+    assert!(queries.doubts()[0].contains("from line 2 (1 in all)"));
+
+    let error = QuerySet::with_limit(1).read("f", &log).unwrap_err();
+    assert!(
+        error.to_string().contains("above the limit of 1"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -72,6 +72,14 @@ fn unread_metrics_are_dropped_except_essential_and_own_ones() {
 }
 
 #[test]
+fn query_with_without_allows_a_rule_only_if_it_removes_instance() {
+    let queries = of_rules(&["sum without (code, instance) (a)", "sum without (code) (b)"]);
+    let types = [("a", MetricType::Gauge), ("b", MetricType::Gauge)];
+    let expected = r#"rule { match = `{__name__="a"}` type = "gauge" without = ["code", "instance"] }: 20 to 1"#;
+    assert_eq!(summarise(&plan(&queries, &["a", "b"], &types)), [expected]);
+}
+
+#[test]
 fn rules_follow_the_type_and_keep_the_needed_labels() {
     let queries = of_rules(&[
         "sum by (code) (rate(requests_total[5m]))",
@@ -106,4 +114,17 @@ fn rules_follow_the_type_and_keep_the_needed_labels() {
         r#"rule { match = `{__name__="requests_total"}` type = "counter" without = ["instance"] }: 20 to 2"#,
     ];
     assert_eq!(summarise(&plan(&queries, &metrics, &types)), expected);
+}
+
+#[test]
+fn long_list_of_names_is_divided_between_rules() {
+    let names = Vec::from_iter((0..2000).map(|number| format!("a.{number:060}")));
+    let queries = of_rules(&["up"]);
+    let plan = plan(
+        &queries,
+        &Vec::from_iter(names.iter().map(String::as_str)),
+        &[],
+    );
+    let series = Vec::from_iter(plan.suggestions.iter().map(|it| it.series_before));
+    assert_eq!(series, [1024 * 20, 976 * 20]);
 }
