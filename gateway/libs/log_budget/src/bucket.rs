@@ -64,6 +64,18 @@ impl TokenBucket {
         }
     }
 
+    /// Notes the cluster's average over the last window, as a multiple of the budget. Averages reach
+    /// [`Self::spend`] seconds late, but one above 2 shows at once that the burst is used up.
+    pub(crate) fn check_average(&mut self, average: f64, now: i64) {
+        if average > 2.0 {
+            self.excess.push(ExcessRange {
+                first: now,
+                last: now + WINDOW_SECONDS,
+                until: now + WINDOW_SECONDS,
+            });
+        }
+    }
+
     /// Must precede [`Self::is_excess`].
     pub(crate) fn merge_excess(&mut self, now: i64) {
         self.excess.retain(|range| range.until >= now);

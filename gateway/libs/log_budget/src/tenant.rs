@@ -11,7 +11,7 @@ use crate::{
     ServiceUsage, Verdict,
     bucket::TokenBucket,
     find_level,
-    gossip::service_key,
+    gossip::{LAG_STEP_SECONDS, service_key},
     line_seconds::LineSeconds,
     pattern_table::PATTERN_BYTES,
     seconds::{INTERVAL_SECONDS_MAX, SecondAmounts, WINDOW_SECONDS, WindowRing},
@@ -405,6 +405,8 @@ impl TenantBudget {
             self.bucket.trim(self.now, &mut self.memory);
         }
 
+        let on_peers = self.peers.by_lag().filter(|(lag, _)| *lag == 0);
+        let mut on_time: f64 = on_peers.map(|(_, fraction)| fraction).sum();
         for (hash, service) in &mut self.services {
             (service.rates)
                 .end_late_flood_if(|second| self.spending.have_peers_passed(second, self.now));
@@ -412,7 +414,11 @@ impl TenantBudget {
             if demand > 0.0 {
                 own.add(key, *hash, lag, demand / self.budget);
             }
+            if lag < LAG_STEP_SECONDS {
+                on_time += demand / self.budget;
+            }
         }
+        self.bucket.check_average(on_time, self.now);
         for (period, amount) in self.spending.report(self.now) {
             own.add_spending(key, period, amount);
         }

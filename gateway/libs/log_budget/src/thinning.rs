@@ -201,8 +201,8 @@ impl ServiceThinning {
         let correction = 1.0 + self.carried.min(self.balance) / (CORRECTION_SECONDS * share);
         let correction = correction.clamp(CORRECTION_RANGE.0, CORRECTION_RANGE.1);
         let corrected = self.ceiling * correction * allowance.remaining_part;
-        let burst =
-            share * (FIRST_LINES_BYTES / budget).max(FIRST_LINES_SECONDS * (1.0 - fraction));
+        let burst = share
+            * (FIRST_LINES_BYTES / budget).max(FIRST_LINES_SECONDS * (1.0 - fraction).powi(2));
         // A node's own share is tiny until the flood has reached it.
         let first_lines_max =
             (share * FIRST_LINES_SHARE).max(burst.max(allowance.level).min(FIRST_LINES_BYTES));

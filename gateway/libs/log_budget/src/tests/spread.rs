@@ -94,7 +94,7 @@ fn spread_cluster<const IS_JSON: bool>() -> SimulatedCluster {
 fn first_lines_of_many_services_soon_fit_the_budget() {
     let mut cluster = spread_cluster::<false>();
     let budgets = cluster.budget / BUDGET;
-    let kept = measure(&mut cluster, 18, 10) / budgets;
+    let kept = measure(&mut cluster, 11, 10) / budgets;
     assert!((0.5..1.0).contains(&kept), "{kept}");
 }
 
