@@ -3,7 +3,7 @@
 //! A report is a list of keys and numbers, which the receiver adds up over all peers. For each
 //! budget it names the largest services, as fractions of the budget, and gives the sum of the
 //! others. Under a second key, it repeats the parts that arrive late, by their lag. Under a third,
-//! it gives the bytes that were kept during a flood, by period. Whatever a report omits counts as
+//! it gives the bytes that were kept of late lines and of floods, by period. Whatever a report omits counts as
 //! nothing, so that more is kept.
 
 use std::{cmp::Reverse, collections::HashMap};

@@ -150,14 +150,14 @@ impl TenantBudget {
 
         self.bucket.merge_excess(self.now);
         for run in &mut tally.runs {
-            if self.bucket.is_excess(run.second, self.now)
-                || self.spending.is_excess_on_peers(run.second)
-            {
+            let is_excess = self.bucket.is_excess(run.second, self.now)
+                || self.spending.is_full_on_peers(run.second);
+            if is_excess {
                 run.allowance = self.find_allowance(run);
-                if run.allowance.is_none() {
-                    run.booked = run.bytes as f64 / budget;
-                    self.spending.add(run.second, run.booked);
-                }
+            }
+            if run.allowance.is_none() && (is_excess || self.now - run.second >= LAG_STEP_SECONDS) {
+                run.booked = run.bytes as f64 / budget;
+                self.spending.add(run.second, run.booked);
             }
             self.add_whole_bytes(run, run.bytes as f64);
         }
@@ -246,6 +246,7 @@ impl TenantBudget {
             allowance.share
         };
         let share = share_max.min(self.spending.remaining(run.second) * self.budget);
+        let share = share * self.spending.part_after_repayment(run.second);
         allowance.remaining_part = (share / allowance.share).max(REMAINING_PART_MIN);
         // Without memory for the patterns, more is kept.
         if service.thinning.is_none() && !self.memory.grow(THINNING_BYTES) {

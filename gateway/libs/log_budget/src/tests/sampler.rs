@@ -169,3 +169,31 @@ fn budget_holds_through_those_faults_for_a_service_on_several_nodes() {
         assert_near(cluster.kept_budgets(24..END_SECOND), 1.0, 0.1);
     }
 }
+
+#[test]
+fn excess_that_no_node_could_see_is_repaid() {
+    // Each node releases its third of the first seconds alone, after its restart.
+    const RESTARTS: SamplerFaults = SamplerFaults {
+        outages: &[
+            NodeOutage {
+                node: 0,
+                seconds: 27..36,
+                hands_off: false,
+            },
+            NodeOutage {
+                node: 1,
+                seconds: 37..46,
+                hands_off: false,
+            },
+            NodeOutage {
+                node: 2,
+                seconds: 47..56,
+                hands_off: false,
+            },
+        ],
+        pauses: &[],
+    };
+    let cluster = run(BALANCERS[1], &RESTARTS);
+    let kept = [0..45, 45..END_SECOND].map(|seconds| cluster.kept_budgets(seconds));
+    assert!(kept[0] > 1.5 && (0.6..0.95).contains(&kept[1]), "{kept:?}");
+}
