@@ -13,12 +13,12 @@ use std::{
 use serde_json::{Map, Value};
 use syntax::Keyword;
 use tracing::{
-    Event, Subscriber,
+    Event, Level, Subscriber,
     field::{Field, Visit},
 };
 use tracing_subscriber::{
-    EnvFilter, Layer, Registry,
-    filter::{FilterExt, filter_fn},
+    Layer, Registry,
+    filter::{FilterExt, Targets, filter_fn},
     fmt::{
         FmtContext, FormatEvent, FormatFields,
         format::Writer,
@@ -139,7 +139,7 @@ type Layers = Vec<Box<dyn Layer<Registry> + Send + Sync>>;
 /// A handle to the process's logs.
 #[derive(Clone, Debug)]
 pub struct LogHandle {
-    filter: reload::Handle<EnvFilter, Registry>,
+    filter: reload::Handle<Targets, Registry>,
     is_json: Arc<AtomicBool>,
     lines: InternalLogBuffer,
     spans: TracingHandle,
@@ -206,16 +206,20 @@ impl LogHandle {
     }
 }
 
-fn level_filter(level: LogLevel) -> EnvFilter {
+/// `EnvFilter` would enable `dfa-build`, with which every regular expression compiles several times
+/// as slowly.
+fn level_filter(level: LogLevel) -> Targets {
     let (ours, others) = match level {
-        LogLevel::Error => ("error", "error"),
-        LogLevel::Warn => ("warn", "warn"),
-        LogLevel::Info => ("info", "warn"),
-        LogLevel::Debug => ("debug", "info"),
+        LogLevel::Error => (Level::ERROR, Level::ERROR),
+        LogLevel::Warn => (Level::WARN, Level::WARN),
+        LogLevel::Info => (Level::INFO, Level::WARN),
+        LogLevel::Debug => (Level::DEBUG, Level::INFO),
     };
-    let own = OWN.map(|name| format!("{name}={ours}")).join(",");
-    // aws-config logs every error that it also returns, which Corten logs once.
-    EnvFilter::new(format!("{others},{own},aws_config=error"))
+    Targets::new()
+        .with_default(others)
+        .with_targets(OWN.map(|name| (name, ours)))
+        // aws-config logs every error that it also returns, which Corten logs once.
+        .with_target("aws_config", Level::ERROR)
 }
 
 /// Formats a log line.
