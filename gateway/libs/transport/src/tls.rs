@@ -13,6 +13,7 @@ pub mod revocable_stream;
 mod revocation;
 mod server_verifier;
 mod signatures;
+mod system_roots;
 mod trust;
 pub mod verified_client;
 mod x509;

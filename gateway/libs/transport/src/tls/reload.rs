@@ -3,8 +3,7 @@
 //! The files are checked when the configuration is used, so no watcher is needed.
 
 use std::{
-    env, fmt,
-    path::PathBuf,
+    fmt,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -16,6 +15,7 @@ use tokio::time::Instant;
 use super::{
     expiry::{self, CertificateExpiries, CertificateRole, ExpirySource},
     pem::{FileStamp, PemSource},
+    system_roots::system_paths,
 };
 
 /// The minimum time between two checks of the files.
@@ -34,15 +34,8 @@ impl WatchedSources {
     /// Adds the files and directories of the system's CAs.
     #[must_use]
     pub fn with_system_cas(mut self) -> Self {
-        let mut paths = Vec::from_iter(env::var_os("SSL_CERT_FILE").map(PathBuf::from));
-        if let Some(directories) = env::var_os("SSL_CERT_DIR").filter(|list| !list.is_empty()) {
-            paths.extend(env::split_paths(&directories));
-        }
-        if paths.is_empty() {
-            let found = openssl_probe::probe();
-            paths.extend(found.cert_file.into_iter().chain(found.cert_dir));
-        }
-        self.others.extend(paths.into_iter().map(PemSource::File));
+        self.others
+            .extend(system_paths().into_iter().map(PemSource::File));
         self
     }
 

@@ -3,12 +3,8 @@
 //! These are a peer certificate that is itself in the CA file, one marked `CA:TRUE`, as
 //! `openssl req -x509` creates, and X.509 v1, which `openssl x509 -req` long created by default.
 
-use std::{
-    cell::RefCell,
-    sync::{Arc, Weak},
-};
+use std::{cell::RefCell, sync::Arc};
 
-use parking_lot::Mutex;
 use rustls::{
     CertificateError, Error, RootCertStore,
     crypto::WebPkiSupportedAlgorithms,
@@ -20,6 +16,7 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use super::{
     TlsError,
     pem::PemSource,
+    system_roots::system_roots,
     x509::{CertificateParts, PeerRole},
 };
 
@@ -42,25 +39,14 @@ impl TrustedRoots {
         }
     }
 
-    /// Loads the system's CAs. Clients share one copy while the system's store is unchanged.
+    /// Returns the system's CAs. All clients share one copy while its files are unchanged.
     ///
     /// # Errors
     /// If the system has none.
     pub fn system() -> Result<Arc<Self>, TlsError> {
-        static SHARED: Mutex<Weak<TrustedRoots>> = Mutex::new(Weak::new());
-
-        let loaded = Self::new(rustls_native_certs::load_native_certs().certs);
-        if loaded.store.is_empty() {
-            return Err(TlsError::NoSystemCa);
-        }
-
-        let mut shared = SHARED.lock();
-        let roots = shared
-            .upgrade()
-            .filter(|roots| roots.certificates == loaded.certificates)
-            .unwrap_or_else(|| Arc::new(loaded));
-        *shared = Arc::downgrade(&roots);
-        Ok(roots)
+        Some(system_roots())
+            .filter(|roots| !roots.store.is_empty())
+            .ok_or(TlsError::NoSystemCa)
     }
 
     /// Loads the certificates in `ca`.
@@ -90,7 +76,7 @@ impl TrustedRoots {
     /// Returns these CAs together with the system's.
     pub(super) fn with_system(&self) -> Arc<Self> {
         let mut certificates = self.certificates.clone();
-        certificates.extend(rustls_native_certs::load_native_certs().certs);
+        certificates.extend(system_roots().certificates.iter().cloned());
         Arc::new(Self::new(certificates))
     }
 
