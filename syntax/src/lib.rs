@@ -67,12 +67,12 @@ pub use eval::{Evaluator, Scope};
 pub use function::{Arguments as CallArguments, Budget, Function, FunctionError, Limits};
 pub use lexer::{Lexed, is_identifier, lex};
 pub use lint::lint;
-pub use parser::{EXPRESSION_HEIGHT_MAX, NESTING_MAX, parse, parse_expression};
+pub use parser::{EXPRESSION_HEIGHT_MAX, NESTING_MAX, parse, parse_expression, parse_module};
 pub use printer::print;
 pub use references::{Reference, expression_references, references};
 pub use schema::{Field, FieldKind, Schema};
 pub use size::ByteSize;
-pub use source::{FILE_BYTES_MAX, Position, SourceFile, Span};
+pub use source::{FILE_BYTES_MAX, MODULE_BYTES_MAX, Position, SourceFile, Span};
 pub use suggest::did_you_mean;
 pub use token::{Token, TokenKind};
 pub use value::{

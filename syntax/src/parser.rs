@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use crate::ast::{Attribute, Block, BlockName, Body, Expr, File, Ident, Label, Statement};
 use crate::diagnostic::{Diagnostic, Diagnostics, ERRORS_MAX};
 use crate::lexer::{self, is_identifier};
-use crate::source::{FILE_BYTES_MAX, SourceFile, Span};
+use crate::source::{FILE_BYTES_MAX, MODULE_BYTES_MAX, SourceFile, Span};
 use crate::token::{Token, TokenKind};
 
 /// Maximum nesting depth of blocks, brackets and recursive operators. Each level uses stack space;
@@ -24,10 +24,19 @@ pub const EXPRESSION_HEIGHT_MAX: u32 = 512;
 
 /// Parses a file. The tree is complete only if there are no errors.
 pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
+    parse_within(source, FILE_BYTES_MAX)
+}
+
+/// Like [`parse`], with the size limit of a module.
+pub fn parse_module(source: &SourceFile) -> (File, Diagnostics) {
+    parse_within(source, MODULE_BYTES_MAX)
+}
+
+fn parse_within(source: &SourceFile, bytes_max: usize) -> (File, Diagnostics) {
     let everything = Span::new(0, source.text().len().min(u32::MAX as usize) as u32);
-    if source.text().len() > FILE_BYTES_MAX {
+    if source.text().len() > bytes_max {
         let message = format!(
-            "the file is too large: {} bytes (limit: file size, {FILE_BYTES_MAX} bytes)",
+            "the file is too large: {} bytes (limit: file size, {bytes_max} bytes)",
             source.text().len(),
         );
         let diagnostic = Diagnostic::error(source, Span::default(), message);

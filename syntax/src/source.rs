@@ -4,13 +4,17 @@
 //! at eight bytes per tree node.
 
 use std::fmt;
+use std::io::{self, Read};
 use std::sync::{Arc, OnceLock};
 
 use encoding_rs::UTF_8;
 
-/// Maximum size of a source file in bytes. It is about 100 times a typical configuration and keeps
-/// offsets within 32 bits.
-pub const FILE_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of a source file in bytes. It fits the generated configuration of a large cluster,
+/// and keeps offsets within 32 bits.
+pub const FILE_BYTES_MAX: usize = 32 << 20;
+
+/// The same for a module or a remote configuration, whose author may not operate the process.
+pub const MODULE_BYTES_MAX: usize = 1 << 20;
 
 /// A file name and its text. Clones share the text.
 #[derive(Clone)]
@@ -45,6 +49,20 @@ pub struct Span {
 }
 
 impl SourceFile {
+    /// Reads a whole file.
+    ///
+    /// # Errors
+    /// If it cannot be read, or has more than `bytes_max` bytes.
+    pub fn read(name: &str, reader: impl Read, bytes_max: usize) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        reader.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+        if bytes.len() > bytes_max {
+            let message = format!("the file is too large (limit: file size, {bytes_max} bytes)");
+            return Err(io::Error::other(message));
+        }
+        Ok(Self::from_bytes(name, &bytes))
+    }
+
     /// Creates a source file. The name is shown in messages.
     pub fn new(name: impl Into<String>, text: impl Into<String>) -> Self {
         Self::with_invalid(name.into(), text.into(), None)

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ::convert::Format;
-use syntax::{FILE_BYTES_MAX, SourceFile};
+use syntax::{MODULE_BYTES_MAX, SourceFile};
 
 use super::{CommandError, sources::read_file};
 
@@ -95,11 +95,11 @@ fn parse_override(setting: &str) -> Result<SourceFile, CommandError> {
 /// Reads the value of `${file:PATH}`.
 pub(super) fn read_value_file(path: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let mut file = File::open(path)?.take(FILE_BYTES_MAX as u64 + 1);
+    let mut file = File::open(path)?.take(MODULE_BYTES_MAX as u64 + 1);
     file.read_to_end(&mut bytes)?;
-    if bytes.len() > FILE_BYTES_MAX {
+    if bytes.len() > MODULE_BYTES_MAX {
         return Err(io::Error::other(format!(
-            "the file exceeds {FILE_BYTES_MAX} bytes"
+            "the file exceeds {MODULE_BYTES_MAX} bytes"
         )));
     }
     Ok(engine::text::decode(&bytes)?.into_owned())

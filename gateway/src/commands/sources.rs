@@ -24,9 +24,6 @@ const DEFAULT: &str = include_str!("../../../examples/default.alloy");
 /// Maximum number of files in a configuration directory. More suggests a mistyped path.
 const FILES_MAX: usize = 256;
 
-/// Maximum number of bytes read from a file. The parser reports files above its own, lower limit.
-const BYTES_READ_MAX: u64 = 4 << 20;
-
 /// A configuration source that can be reread on reload. Standard input is read once and cached.
 #[derive(Debug)]
 pub(super) struct ConfigSources {
@@ -356,10 +353,8 @@ pub(super) fn read_file(path: &Path) -> Result<SourceFile, CommandError> {
 }
 
 fn read_from(reader: impl Read, name: String) -> Result<SourceFile, CommandError> {
-    let mut bytes = Vec::new();
-    let read = reader.take(BYTES_READ_MAX).read_to_end(&mut bytes);
-    read.map_err(|error| format!("cannot read {name}: {error}"))?;
-    Ok(SourceFile::from_bytes(name, &bytes))
+    let file = SourceFile::read(&name, reader, syntax::FILE_BYTES_MAX);
+    Ok(file.map_err(|error| format!("cannot read {name}: {error}"))?)
 }
 
 #[cfg(test)]
@@ -373,6 +368,20 @@ mod tests {
             let file = sources.read_once(input.as_bytes()).unwrap();
             assert_eq!(file.text(), "logging { }");
         }
+    }
+
+    #[test]
+    fn file_above_the_limit_is_refused_and_not_cut() {
+        let spaces = |bytes: usize| std::io::repeat(b' ').take(bytes as u64);
+        let file = read_from(spaces(syntax::FILE_BYTES_MAX), "a".to_owned()).unwrap();
+        assert_eq!(file.text().len(), syntax::FILE_BYTES_MAX);
+        let error = read_from(spaces(syntax::FILE_BYTES_MAX + 1), "a".to_owned()).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("limit: file size, 33554432 bytes"),
+            "{error}"
+        );
     }
 
     #[test]

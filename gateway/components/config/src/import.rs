@@ -5,7 +5,7 @@ pub mod git;
 pub mod http;
 pub mod string;
 
-use std::{fs, io::Read, path::Path};
+use std::{fs, path::Path};
 
 use engine::graph::{ComponentContext, ComponentError, Health, ModuleContent};
 use parking_lot::Mutex;
@@ -14,10 +14,6 @@ use syntax::SourceFile;
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
 /// all modules; this only avoids reading a huge directory by mistake.
 const FOLDER_FILES_MAX: usize = 257;
-
-/// Maximum number of bytes read from a file: one more than the parser's limit, so that the parser
-/// rejects it.
-const FILE_BYTES_MAX: u64 = syntax::FILE_BYTES_MAX as u64 + 1;
 
 /// The current module of an import.
 #[derive(Debug)]
@@ -91,10 +87,7 @@ fn read_sources(
 fn read_file(path: &Path, name: String) -> Result<SourceFile, ComponentError> {
     let unreadable = |error| format!("cannot read {name}: {error}");
     let file = fs::File::open(path).map_err(unreadable)?;
-    let mut bytes = Vec::new();
-    let read = file.take(FILE_BYTES_MAX).read_to_end(&mut bytes);
-    read.map_err(unreadable)?;
-    Ok(SourceFile::from_bytes(name, &bytes))
+    Ok(SourceFile::read(&name, file, syntax::MODULE_BYTES_MAX).map_err(unreadable)?)
 }
 
 #[cfg(test)]

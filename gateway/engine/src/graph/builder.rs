@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
 };
 
+use gocompat::regexp::RegexLoad;
 use syntax::{Arguments, Diagnostics, Schema, Severity, SourceFile, Value};
 
 pub(super) use custom::exports_of;
@@ -179,10 +180,16 @@ impl<'a> GraphBuilder<'a> {
 
     /// Evaluates a configuration. File names are paths.
     pub(super) fn root(&mut self, prefix: &str, files: &[SourceFile]) {
+        let is_main = prefix.is_empty();
+        let _regexes = RegexLoad::begin(is_main && self.live.is_some());
         self.main_files = files.into();
         let mut located = Vec::new();
         for source in files {
-            let (file, errors) = syntax::parse(source);
+            let (file, errors) = if is_main {
+                syntax::parse(source)
+            } else {
+                syntax::parse_module(source)
+            };
             self.diagnostics.extend(errors);
             located.extend(collect_blocks(source, file.body, &mut self.diagnostics));
         }

@@ -1,6 +1,6 @@
 //! Builds the output configuration from blocks and expression strings.
 
-use syntax::SourceFile;
+use syntax::{FILE_BYTES_MAX, SourceFile};
 
 /// Starts a comment with the `file:line` that the statements below it were converted from.
 pub const ORIGIN_COMMENT: &str = "// from ";
@@ -8,10 +8,17 @@ pub const ORIGIN_COMMENT: &str = "// from ";
 /// Formats a source line as `file:line`, or returns `None` to omit its comment.
 pub(crate) type LocateLine<'a> = &'a dyn Fn(usize) -> Option<String>;
 
-/// The converter produced text that does not parse.
+/// The converter produced text that cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-#[error("the generated configuration is not valid syntax")]
-pub(crate) struct PrintError;
+pub(crate) enum PrintError {
+    #[error(
+        "the converted configuration is too large: {0} bytes (limit: file size, {FILE_BYTES_MAX} bytes)"
+    )]
+    TooLarge(usize),
+    /// The parser's message is omitted, because it can quote a secret.
+    #[error("the generated configuration is not valid syntax")]
+    Syntax,
+}
 
 /// The statements of a block or file, in order.
 #[derive(Clone, Debug, Default)]
@@ -145,9 +152,12 @@ impl BlockBody {
 
         let mut text = String::new();
         self.write(&mut text, &mut write_origin);
+        if text.len() > FILE_BYTES_MAX {
+            return Err(PrintError::TooLarge(text.len()));
+        }
         let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
         if diagnostics.has_errors() {
-            Err(PrintError)
+            Err(PrintError::Syntax)
         } else {
             Ok(syntax::print(&file))
         }

@@ -1,9 +1,13 @@
 //! Compiles regular expressions in Go syntax, with bounded memory.
 
+mod cache;
+
 use std::fmt;
 
 use regex::{Regex, RegexBuilder};
 use syntax::pattern::translate;
+
+pub use self::cache::RegexLoad;
 
 /// Maximum pattern size. Generated lists of names can be long.
 pub const PATTERN_BYTES: usize = 64 << 10;
@@ -46,11 +50,14 @@ pub fn compile(source: &str, within: fn(String) -> String) -> Result<Regex, Patt
     let invalid =
         |why: String| PatternError(format!("{source:?} is not a regular expression: {why}"));
     let translated = translate(source).map_err(|error| invalid(error.to_string()))?;
-    RegexBuilder::new(&within(translated))
-        .size_limit(COMPILED_BYTES)
-        .dfa_size_limit(CACHE_BYTES)
-        .build()
-        .map_err(|error| invalid(explain(&error)))
+    let build = |pattern: &str| {
+        let mut builder = RegexBuilder::new(pattern);
+        builder
+            .size_limit(COMPILED_BYTES)
+            .dfa_size_limit(CACHE_BYTES)
+            .build()
+    };
+    cache::get_or_compile(within(translated), build).map_err(|error| invalid(explain(&error)))
 }
 
 fn explain(error: &regex::Error) -> String {

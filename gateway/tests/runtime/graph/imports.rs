@@ -262,7 +262,7 @@ async fn recursive_imports_and_too_many_files_are_rejected() {
     load(&engine(), &import(&many)).await;
 
     let large = directory.path().join("large.alloy");
-    fs::write(&large, " ".repeat(syntax::FILE_BYTES_MAX + 1)).unwrap();
+    fs::write(&large, " ".repeat(syntax::MODULE_BYTES_MAX + 1)).unwrap();
     let found = refused(&engine(), &import(&large)).await;
     assert!(found.contains("large.alloy"), "{found}");
 }

@@ -86,7 +86,7 @@ impl CanaryBlock {
 /// The position of the first error. The parser's message is omitted, because it can quote a secret.
 pub fn check_syntax(text: &str) -> Result<(), String> {
     let source = SourceFile::new("content", text);
-    let (_, diagnostics) = syntax::parse(&source);
+    let (_, diagnostics) = syntax::parse_module(&source);
     let errors = diagnostics
         .iter()
         .filter(|found| found.severity == Severity::Error);

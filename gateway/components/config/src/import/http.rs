@@ -25,7 +25,7 @@ use crate::{cache_file::CacheFile, remotecfg};
 const CACHE_DIRECTORY: &str = "import.http";
 
 /// Maximum response size: the parser's limit plus room for surrounding whitespace.
-const RESPONSE_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
+const RESPONSE_BYTES_MAX: usize = syntax::MODULE_BYTES_MAX + 1024;
 
 /// The URL to poll and the request settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -120,7 +120,7 @@ impl graph::FetchExports for Component {
             Ok(module) => module
                 .files
                 .iter()
-                .find(|file| syntax::parse(file).1.has_errors())
+                .find(|file| syntax::parse_module(file).1.has_errors())
                 .map(|file| format!("{} has a syntax error", file.name())),
         };
         if let Some(failure) = failure

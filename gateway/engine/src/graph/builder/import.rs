@@ -125,7 +125,7 @@ impl GraphBuilder<'_> {
         let outer_diagnostics = std::mem::take(&mut self.diagnostics);
         let mut located = Vec::new();
         for source in &module.files {
-            let (file, errors) = syntax::parse(source);
+            let (file, errors) = syntax::parse_module(source);
             self.diagnostics.extend(errors);
             located.extend(collect_blocks(source, file.body, &mut self.diagnostics));
         }

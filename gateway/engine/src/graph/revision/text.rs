@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 use syntax::{
-    FILE_BYTES_MAX, FieldKind, Object, Schema, TokenKind, Value,
+    FieldKind, MODULE_BYTES_MAX, Object, Schema, TokenKind, Value,
     ast::{Attribute, Block, Body, Call, Expr, Statement},
 };
 
@@ -308,7 +308,7 @@ impl<'a> BlockWriter<'a> {
         selected: &[Selector<'a>],
     ) -> WriteResult {
         // Nested modules can double the text at each level.
-        if self.block.source.len() > FILE_BYTES_MAX {
+        if self.block.source.len() > MODULE_BYTES_MAX {
             return Err(UnstorableValue);
         }
         let (value, mut selectors) = split_selectors(expression);
