@@ -128,6 +128,13 @@ ifndef BASELINE
 endif
 	PATH="$(TOOLS)/$@/bin:$$PATH" python3 -B loadtest/collector/compare.py $(CORTEN) --loadtest $(LOADTEST) $(BASELINE:%=--baseline %) $(ARGS)
 
+bench-config: optimised
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	$(E2E)/backends/build $(TOOLS)/backends prometheus-3.14-optimised
+	PATH=$(TOOLS)/backends:$$PATH; $(TOOLS)/$@/bin/python -B loadtest/collector/large_config.py \
+	  "$$(command -v prometheus-3.14-optimised)" $(CORTEN) $(BASELINE) $(ARGS)
+
 bench-hop: optimised
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
