@@ -1,8 +1,9 @@
 //! One copy of the system's CAs. Reading them takes milliseconds, and every HTTP client needs them.
 
-use std::{env, io::ErrorKind, path::PathBuf, sync::Arc, time::Instant};
+use std::{env, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{
     pem::{FileStamp, PemSource},
