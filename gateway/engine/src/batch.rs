@@ -4,6 +4,7 @@
 //! Batches are cheap to clone, so a fan-out copies nothing. A component that modifies a batch makes
 //! its own copy.
 
+mod assignments;
 pub(crate) mod backend_account;
 mod budget;
 pub mod columns;
@@ -31,11 +32,13 @@ mod queue_key;
 mod revision;
 pub(crate) mod shared_log;
 mod signal;
+mod signal_usage;
 mod tenant;
 mod tenant_labels;
 mod weights;
 mod working_memory;
 
+pub use assignments::{ReceivedData, TenantAssignments};
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
 pub(crate) use commit_order::wait_for_turns;
 pub use commit_order::{CommitOrder, CommitTurn};
@@ -65,6 +68,7 @@ pub(crate) use revision::{
 };
 pub use revision::{GraphGeneration, PeerRevision, Revision, RevisionId, UNLOADABLE_REVISION};
 pub use signal::{Signal, UnknownSignal};
+pub use signal_usage::SignalUsage;
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
 pub(crate) use tenant_labels::TenantLabels;
 pub use weights::TenantWeights;

@@ -36,7 +36,6 @@ mod usage_counters;
 mod usage_file;
 mod usage_handoff;
 
-pub use assignments::{ReceivedData, TenantAssignments};
 pub use budget_gossip::BudgetGossip;
 pub use demand::ReportLimits;
 pub use guard::TenantGuard;
@@ -49,4 +48,4 @@ pub use sent::{REMOVED_DESTINATIONS, TenantSeries};
 pub(crate) use series::StateAccounts;
 pub use series_keys::SeriesIdentity;
 pub use series_sketch::{SeriesSketch, estimate_cardinality};
-pub use usage::{DestinationUsage, SignalUsage, TenantUsage, UsageBySignal};
+pub use usage::{DestinationUsage, TenantUsage, UsageBySignal};

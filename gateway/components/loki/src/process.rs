@@ -72,10 +72,9 @@ use budget::StreamBudget;
 use engine::{
     batch::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
-        Revision, Signal, StagedWrites, Tenant, WorkingMemory,
+        Revision, Signal, StagedWrites, Tenant, TenantAssignments, WorkingMemory,
     },
     graph::{self, ComponentContext, ComponentError},
-    tenancy::TenantAssignments,
 };
 use futures::future::OptionFuture;
 use limit::BlockingLimit;

@@ -32,11 +32,10 @@ use encode::PushEncoder;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, QueueKey, Refusal, Signal,
-        StagedWrites, Tenant, TenantSource,
+        SignalUsage, StagedWrites, Tenant, TenantAssignments, TenantSource,
     },
     delivery::{PayloadFamily, QueueName, QueueSender, admit},
     graph::{self, ComponentContext, ComponentError, TenantAmount, TenantRole},
-    tenancy::{SignalUsage, TenantAssignments},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;

@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, LokiEntry, LokiPayload, LokiStream, Payload,
-        Refusal, Signal, StagedWrites, TENANT_LABEL, Tenant, TenantSource,
+        ReceivedData, Refusal, Signal, SignalUsage, StagedWrites, TENANT_LABEL, Tenant,
+        TenantSource,
     },
     graph::ComponentContext,
-    tenancy::{RateCharge, ReceivedData, SignalUsage, TenantGuard, TenantPolicy},
+    tenancy::{RateCharge, TenantGuard, TenantPolicy},
 };
 use tokio::time::Instant;
 

@@ -8,9 +8,9 @@
 use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use super::{
-    Batch, CommitEffects, CommitTurn, MemoryReservation, MetricUnit, QueueKey, Signal, Tenant,
+    Batch, CommitEffects, CommitTurn, MemoryReservation, MetricUnit, QueueKey, ReceivedData,
+    Signal, Tenant,
 };
-use crate::tenancy::ReceivedData;
 
 /// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

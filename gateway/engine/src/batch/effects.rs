@@ -5,8 +5,9 @@ use std::{fmt, sync::Arc};
 
 use prometheus_client::metrics::counter::Counter;
 
-use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, StagedWrites, Tenant};
-use crate::tenancy::TenantAssignments;
+use super::{
+    Batch, ConsumeFuture, Consumer, QueueRole, Signal, StagedWrites, Tenant, TenantAssignments,
+};
 
 /// Updates to apply once a batch is durable. Clones share their actions.
 #[derive(Clone, Default)]

@@ -10,8 +10,8 @@ use super::{
     record::StoredRecord,
 };
 use crate::{
-    batch::{OtlpFrame, QueueKey, index_cache, otlp_series},
-    tenancy::{SignalUsage, TenantRegistry},
+    batch::{OtlpFrame, QueueKey, SignalUsage, index_cache, otlp_series},
+    tenancy::TenantRegistry,
 };
 
 /// Counts the data of one signal and tenant that one destination has accepted.

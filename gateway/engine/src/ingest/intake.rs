@@ -16,15 +16,15 @@ use super::dedup;
 use crate::{
     batch::{
         Batch, CommitEffects, CommitTurn, Consumer, DroppedItems, OnFull, Payload, QueueKey,
-        QueueLocation, Refusal, RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
-        copy_marks, unmarked_attributes, wait_for_turns,
+        QueueLocation, ReceivedData, Refusal, RefusalCause, RefusalKind, Signal, SignalUsage,
+        StagedWrites, Tenant, TenantAssignments, copy_marks, unmarked_attributes, wait_for_turns,
     },
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
     services::{DeduplicationScope, Services},
     telemetry::RequestDurations,
-    tenancy::{ReceivedData, SignalUsage, TenantAssignments, TenantRegistry},
+    tenancy::TenantRegistry,
 };
 
 /// How often a request that is blocked on a full queue retries.

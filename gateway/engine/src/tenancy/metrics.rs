@@ -8,11 +8,8 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{
-    DestinationUsage, REMOVED_DESTINATIONS, SignalUsage, TenantRegistry, TenantUsage,
-    registry::OTHER,
-};
-use crate::batch::Signal;
+use super::{DestinationUsage, REMOVED_DESTINATIONS, TenantRegistry, TenantUsage, registry::OTHER};
+use crate::batch::{Signal, SignalUsage};
 
 struct UsageMetric {
     name: &'static str,

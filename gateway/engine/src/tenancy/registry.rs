@@ -14,13 +14,13 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::{
-    BudgetGossip, SignalUsage, StateAccounts, TenantLimits, TenantPolicy, TenantRates, TenantUsage,
+    BudgetGossip, StateAccounts, TenantLimits, TenantPolicy, TenantRates, TenantUsage,
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
     recent_usage::RecentUsage, series::SeriesCapacity, series_keys, series_moves::SeriesMoves,
     series_sketch::ExpiringSketch, usage::increase_count, usage_counters::UsageCounters,
     usage_handoff::InheritedUsage,
 };
-use crate::batch::{Batch, Refusal, Signal, Tenant, TenantLabels, TenantWeights};
+use crate::batch::{Batch, Refusal, Signal, SignalUsage, Tenant, TenantLabels, TenantWeights};
 
 /// The tenants whose usage is kept by name. Clients can choose tenant names, so the smallest ones
 /// beyond this number are added to [`OTHER`].

@@ -5,12 +5,12 @@ use std::{collections::HashSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DestinationUsage, SeriesSketch, SignalUsage, TenantRegistry, TenantUsage,
+    DestinationUsage, SeriesSketch, TenantRegistry, TenantUsage,
     registry::{OTHER, TenantState},
     series_sketch::ExpiringSketch,
     usage_counters::UsageTotal,
 };
-use crate::batch::{Signal, Tenant};
+use crate::batch::{Signal, SignalUsage, Tenant};
 
 /// The name under which usage adds up the destinations that no longer exist.
 pub const REMOVED_DESTINATIONS: &str = "(removed)";

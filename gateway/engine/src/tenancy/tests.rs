@@ -10,7 +10,7 @@ use super::{demand::DemandReport, registry::TENANTS_KEPT, *};
 use crate::{
     batch::{
         Batch, BatchContext, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, RefusalKind,
-        Signal, StagedWrites, Tenant,
+        Signal, SignalUsage, StagedWrites, Tenant,
     },
     telemetry::MetricsRegistry,
 };

@@ -1,48 +1,10 @@
 //! The usage counters of a tenant, in the form in which they are stored and served.
 
-use std::{collections::BTreeMap, ops::AddAssign, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::batch::Signal;
-
-/// An amount of data of one signal.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SignalUsage {
-    /// Uncompressed bytes.
-    pub bytes: u64,
-    /// Log records, samples, spans or profiles.
-    pub items: u64,
-}
-
-impl SignalUsage {
-    /// A `part` of `items` that together have `bytes`. Items are assumed to be of average size.
-    pub(crate) fn share(bytes: u64, items: u64, part: u64) -> Self {
-        Self {
-            bytes: bytes.saturating_mul(part) / items.max(1),
-            items: part,
-        }
-    }
-
-    pub(super) fn saturating_sub(self, other: Self) -> Self {
-        Self {
-            bytes: self.bytes.saturating_sub(other.bytes),
-            items: self.items.saturating_sub(other.items),
-        }
-    }
-
-    fn is_zero(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl AddAssign for SignalUsage {
-    fn add_assign(&mut self, other: Self) {
-        self.bytes += other.bytes;
-        self.items += other.items;
-    }
-}
+use crate::batch::{Signal, SignalUsage};
 
 /// An amount of data of each signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{SignalUsage, TenantRegistry, TenantUsage, registry::TenantState};
-use crate::batch::{Signal, Tenant};
+use super::{TenantRegistry, TenantUsage, registry::TenantState};
+use crate::batch::{Signal, SignalUsage, Tenant};
 
 /// Precedes `UNIT SIGNAL TENANT TOTAL`.
 const PREFIX: &str = "tenant usage ";

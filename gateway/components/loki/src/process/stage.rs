@@ -9,9 +9,8 @@ use std::{
 };
 
 use engine::{
-    batch::{CommitEffects, TENANT_LABEL, WorkingMemory},
+    batch::{CommitEffects, SignalUsage, TENANT_LABEL, WorkingMemory},
     graph::{ComponentContext, ComponentError},
-    tenancy::SignalUsage,
 };
 use parking_lot::Mutex;
 use prometheus_client::{

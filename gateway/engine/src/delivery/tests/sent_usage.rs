@@ -1,7 +1,7 @@
 //! What the usage of a tenant counts as sent.
 
 use super::*;
-use crate::tenancy::SignalUsage;
+use crate::batch::SignalUsage;
 
 fn sent(rig: &DeliveryFixture) -> SignalUsage {
     let usage = rig.services.tenants().usage();

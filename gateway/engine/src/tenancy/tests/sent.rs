@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::batch::{Payload, PrometheusPayload};
+use crate::batch::{Payload, PrometheusPayload, TenantAssignments};
 
 const FIVE: SignalUsage = SignalUsage {
     bytes: 50,

@@ -25,7 +25,7 @@ pub(super) async fn forward_derived(
     let mut staged = output.consume(batch).await?;
     staged.mark_as_subset();
     // Derived items were never received.
-    staged.effects.assignments = engine::tenancy::TenantAssignments::default();
+    staged.effects.assignments = engine::batch::TenantAssignments::default();
 
     // Rejections of derived items do not apply to the sender's items.
     Ok(StagedWrites {

@@ -1,0 +1,204 @@
+//! The tenants that a pipeline has assigned to the data of a batch.
+//!
+//! Assignments travel back to the source in the effects of a batch, so that they are counted once,
+//! in the commit that stores it.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::{Signal, SignalUsage, Tenant};
+
+/// Part of a batch, in the units of the cost report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReceivedData {
+    pub(crate) usage: SignalUsage,
+    /// The hashes of its metric series, if series are counted.
+    pub(crate) series: Vec<u64>,
+}
+
+impl From<SignalUsage> for ReceivedData {
+    fn from(usage: SignalUsage) -> Self {
+        let series = Vec::new();
+        Self { usage, series }
+    }
+}
+
+impl ReceivedData {
+    pub(crate) fn has_series(&self) -> bool {
+        !self.series.is_empty()
+    }
+
+    fn add(&mut self, other: Self) {
+        self.usage += other.usage;
+        self.series.extend(other.series);
+    }
+
+    fn keep_larger(&mut self, other: Self) {
+        if other.usage.items > self.usage.items {
+            *self = other;
+        }
+    }
+}
+
+/// The tenants that components have assigned to the data of a batch.
+#[derive(Clone, Debug, Default)]
+pub struct TenantAssignments {
+    /// `None` while there are no assignments.
+    pub(crate) signal: Option<Signal>,
+    pub(crate) tenants: BTreeMap<Tenant, ReceivedData>,
+    /// The data that has an assignment. It is less than the sum if copies have different tenants.
+    pub(crate) total: ReceivedData,
+}
+
+impl TenantAssignments {
+    /// The assignments of distinct parts of a batch.
+    pub fn of_parts(signal: Signal, parts: Vec<(Tenant, ReceivedData)>) -> Self {
+        let mut assignments = Self::default();
+        if !parts.is_empty() {
+            assignments.complete(signal, parts, 0);
+        }
+        assignments
+    }
+
+    /// Whether the whole batch keeps its tenant.
+    pub fn is_empty(&self) -> bool {
+        self.signal.is_none()
+    }
+
+    /// Adds the assignments of other items.
+    pub fn add(&mut self, other: Self) {
+        self.combine(other, ReceivedData::add);
+    }
+
+    /// Adds the assignments of a copy of the same items, which count once for each tenant.
+    pub fn add_copy(&mut self, other: Self) {
+        self.combine(other, ReceivedData::keep_larger);
+    }
+
+    fn combine(&mut self, other: Self, combine: fn(&mut ReceivedData, ReceivedData)) {
+        if self.is_empty() {
+            *self = other;
+        } else if self.signal == other.signal {
+            combine(&mut self.total, other.total);
+            for (tenant, data) in other.tenants {
+                combine(self.tenants.entry(tenant).or_default(), data);
+            }
+        }
+    }
+
+    /// Assigns the data that later components have neither assigned nor `rejected`. `parts` is the
+    /// batch that they were given, by tenant. If it is unknown whose data remains, the first parts
+    /// take precedence.
+    pub fn complete(&mut self, signal: Signal, parts: Vec<(Tenant, ReceivedData)>, rejected: u64) {
+        if self.signal != Some(signal) {
+            *self = Self::default();
+        }
+        self.signal = Some(signal);
+
+        let mut whole = SignalUsage::default();
+        parts.iter().for_each(|(_, part)| whole += part.usage);
+        let accepted = whole.items.saturating_sub(rejected);
+        let whole = SignalUsage::share(whole.bytes, whole.items, accepted);
+        let mut rest = whole.saturating_sub(self.total.usage);
+        if rest.items == 0 {
+            return self.resize(whole.bytes);
+        }
+
+        for (tenant, part) in parts {
+            let assigned = self.tenants.entry(tenant).or_default();
+            let missing = part.usage.saturating_sub(assigned.usage);
+            let usage = SignalUsage {
+                bytes: missing.bytes.min(rest.bytes),
+                items: missing.items.min(rest.items),
+            };
+            rest = rest.saturating_sub(usage);
+            let series = remaining_series(part.series, &self.total.series);
+            let data = ReceivedData { usage, series };
+            self.total.add(data.clone());
+            assigned.add(data);
+        }
+    }
+
+    /// Scales the sizes to that of the original batch, whose items a component may have edited.
+    fn resize(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.total.usage.bytes, bytes);
+        for data in self.tenants.values_mut() {
+            data.usage.bytes = data.usage.bytes.saturating_mul(bytes) / before.max(1);
+        }
+    }
+}
+
+/// The series that are not among the `assigned` ones. Relabelling changes their hashes, so the
+/// difference of the lengths decides how many remain.
+fn remaining_series(mut series: Vec<u64>, assigned: &[u64]) -> Vec<u64> {
+    if !assigned.is_empty() {
+        let remaining = series.len().saturating_sub(assigned.len());
+        let assigned: HashSet<&u64> = assigned.iter().collect();
+        series.retain(|hash| !assigned.contains(hash));
+        series.truncate(remaining);
+    }
+    series
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    /// One sample of ten bytes for each series.
+    fn part(tenant: &str, series: Range<u64>) -> (Tenant, ReceivedData) {
+        let items = series.end - series.start;
+        let data = ReceivedData {
+            usage: SignalUsage::share(10, 1, items),
+            series: series.collect(),
+        };
+        (Tenant::new(tenant).unwrap(), data)
+    }
+
+    fn assign(parts: &[(&str, Range<u64>)]) -> TenantAssignments {
+        let parts = parts
+            .iter()
+            .map(|(name, series)| part(name, series.clone()));
+        TenantAssignments::of_parts(Signal::Metrics, parts.collect())
+    }
+
+    /// The items and series of each tenant, for a source that has received 100 series.
+    fn count(mut assignments: TenantAssignments) -> String {
+        assignments.complete(Signal::Metrics, vec![part("source", 0..100)], 0);
+        let tenants = assignments.tenants.iter();
+        let counts = tenants.map(|(tenant, data)| {
+            assert_eq!(data.usage.bytes, 10 * data.usage.items);
+            format!("{tenant}={}/{}", data.usage.items, data.series.len())
+        });
+        Vec::from_iter(counts).join(" ")
+    }
+
+    #[test]
+    fn unassigned_data_stays_with_the_source_even_if_the_rest_was_relabelled() {
+        assert_eq!(count(assign(&[("a", 0..60)])), "a=60/60 source=40/40");
+        assert_eq!(count(assign(&[("a", 500..560)])), "a=60/60 source=40/40");
+    }
+
+    #[test]
+    fn last_assignment_wins() {
+        let mut assignments = assign(&[("b", 0..30)]);
+        assignments.complete(Signal::Metrics, vec![part("a", 0..100)], 0);
+        assert_eq!(count(assignments), "a=70/70 b=30/30");
+    }
+
+    #[test]
+    fn copies_count_once_and_parts_add_up() {
+        let mut assignments = assign(&[("a", 0..30)]);
+        assignments.add_copy(assign(&[("a", 0..30)]));
+        assignments.add(assign(&[("a", 30..50)]));
+        assert_eq!(count(assignments), "a=50/50 source=50/50");
+    }
+
+    #[test]
+    fn edited_items_keep_their_received_size() {
+        let (tenant, mut data) = part("a", 0..100);
+        data.usage.bytes *= 3;
+        let assignments = TenantAssignments::of_parts(Signal::Metrics, vec![(tenant, data)]);
+        assert_eq!(count(assignments), "a=100/100");
+    }
+}
