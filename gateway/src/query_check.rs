@@ -25,7 +25,7 @@ const SERIES_RULE_BLOCKS: [&str; 3] = [
 
 /// What the rules of a component do, as far as that can be known.
 enum RuleEffect {
-    Change(SeriesChange),
+    Change(Box<SeriesChange>),
     /// The reason why it cannot be judged.
     Unknown(String),
 }

@@ -73,7 +73,7 @@ impl QueryApi {
 
     /// The URL without secrets.
     pub(super) fn printable_url(&self) -> String {
-        printable_url(&self.url).to_string()
+        printable_url(&self.url)
     }
 
     pub(super) fn error(&self, kind: QueryFailure, cause: &str) -> QueryApiError {

@@ -35,7 +35,7 @@ pub(super) fn check(
             earlier_rules.push((located.number, change.clone()));
         }
         if let Some(queries) = queries {
-            let change = change.map(|it| RuleEffect::Change(SeriesChange::Aggregate(it)));
+            let change = change.map(|it| RuleEffect::Change(SeriesChange::Aggregate(it).into()));
             let effect = change.unwrap_or_else(RuleEffect::of_unknown_value);
             located.report(&effect, queries, diagnostics);
         }

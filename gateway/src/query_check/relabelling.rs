@@ -15,10 +15,8 @@ pub(super) fn check(located: &LocatedRule<'_>, queries: &QuerySet, diagnostics: 
         return;
     };
 
-    let is_removal = matches!(
-        effect,
-        RuleEffect::Change(SeriesChange::RemoveLabels { .. })
-    );
+    let is_removal = matches!(&effect, RuleEffect::Change(change)
+        if matches!(**change, SeriesChange::RemoveLabels { .. }));
     if located.report(&effect, queries, diagnostics) && is_removal {
         let reason = "series collide unless they differ in another label; no query needs the \
                       labels themselves";
@@ -59,7 +57,7 @@ fn find_effect(rule: &RuleBlock) -> Option<RuleEffect> {
         },
         _ => return unknown("it sets a label"),
     };
-    Some(RuleEffect::Change(change))
+    Some(RuleEffect::Change(change.into()))
 }
 
 /// An empty value removes a label. Without source labels, every group is empty.

@@ -1,6 +1,6 @@
 //! The HTTP routes of `loki.source.api`.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -172,7 +172,8 @@ impl PushService {
                 }
             };
             let batch = Batch { context, payload };
-            let submitted = tenant_admission::admit(&self.intake, batch, &sender, store);
+            // Pinned here, because `within` would hold two copies of this large future.
+            let submitted = pin!(tenant_admission::admit(&self.intake, batch, &sender, store));
             accepted = response::within(self.write_timeout, submitted).await?;
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));
