@@ -6,7 +6,7 @@
 //! it gives the bytes that were kept of late lines and of floods, by period. Whatever a report omits counts as
 //! nothing, so that more is kept.
 
-use std::{cmp::Reverse, collections::HashMap};
+use std::collections::HashMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -152,8 +152,8 @@ impl NodeDemand {
         self.spending.push((period, key, amount));
     }
 
-    /// Returns a report of at most `entries` entries. It omits a budget of which all services
-    /// together use less than the fraction `negligible`.
+    /// Returns a report of at most `entries` entries. It omits the demand for a budget of which
+    /// all services together use less than the fraction `negligible`.
     pub fn encode(self, entries: usize, negligible: f64) -> Vec<(u64, f64)> {
         let mut services = self.services;
         let mut budgets = largest_sums(&services, |service| Some(service.rest_key()), entries);
@@ -180,12 +180,32 @@ impl NodeDemand {
         );
 
         let named = named.iter().map(|service| (service.key, service.fraction));
-        let mut spending = self.spending;
-        spending.sort_by_key(|(period, key, _)| (Reverse(*period), *key));
-        let spending = spending.into_iter().map(|(_, key, amount)| (key, amount));
+        let spending = rank_spending(self.spending);
         let report = named.chain(rests).chain(late).chain(spending);
         report.take(entries).collect()
     }
+}
+
+/// Orders the periods so that any prefix has the latest ones of each budget, in proportion to its
+/// highest spending. Quiet tenants therefore cannot displace the history of a flood.
+fn rank_spending(mut spending: Vec<(i64, u64, f64)>) -> impl Iterator<Item = (u64, f64)> {
+    let mut peaks = HashMap::<u64, f64>::new();
+    let mut latest = i64::MIN;
+    for (period, key, amount) in &spending {
+        let peak = peaks.entry(key & !SERVICE_MASK).or_default();
+        *peak = peak.max(*amount);
+        latest = latest.max(*period);
+    }
+
+    let rank = |(period, key, _): &(i64, u64, f64)| {
+        (latest - period + 1) as f64 / peaks[&(key & !SERVICE_MASK)]
+    };
+    spending.sort_by(|left, right| {
+        rank(left)
+            .total_cmp(&rank(right))
+            .then(left.1.cmp(&right.1))
+    });
+    spending.into_iter().map(|(_, key, amount)| (key, amount))
 }
 
 /// Adds up the services that have the same key, and returns the `limit` largest sums.
@@ -208,6 +228,22 @@ fn largest_sums(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quiet_tenants_do_not_displace_the_spending_of_floods() {
+        let budget = |tenant: usize| BudgetKey::new("a", &tenant.to_string());
+        let mut demand = NodeDemand::default();
+        for tenant in 0..52 {
+            for period in 1000..1064 {
+                demand.add_spending(budget(tenant), period, if tenant < 2 { 1.3 } else { 0.04 });
+            }
+        }
+
+        let mut reports = PeerReports::decode(demand.encode(256, 0.01).into_iter());
+        let periods = [0, 1, 2].map(|tenant| reports.take(budget(tenant)).spending(1063).count());
+        assert_eq!(periods[..2], [64, 64]);
+        assert!(periods[2] > 0, "{periods:?}");
+    }
 
     #[test]
     fn full_report_never_shows_late_demand_as_on_time() {
