@@ -111,8 +111,9 @@ pub(crate) struct EncodedBackup {
 /// Refreshes the backup while the WAL is open.
 pub(crate) struct MetadataBackup {
     written_at: Option<Instant>,
-    /// The numbers of queues, streams and counters, and the next IDs, at the last backup.
-    shape: [usize; 5],
+    /// The numbers of queues and streams, and the next IDs, at the last backup. New counters wait
+    /// for the timed backup, because each tailed file has one and no record depends on them.
+    shape: [usize; 4],
     schedule: SyncSchedule,
     counters: CounterBackup,
 }
@@ -121,7 +122,7 @@ impl MetadataBackup {
     pub(crate) fn new() -> Self {
         Self {
             written_at: None,
-            shape: [0; 5],
+            shape: [0; 4],
             schedule: SyncSchedule::new(LIGHT_LOAD_INTERVAL, Instant::now()),
             counters: CounterBackup::default(),
         }
@@ -136,7 +137,6 @@ impl MetadataBackup {
         let shape = [
             index.queues.len(),
             index.streams.len(),
-            index.counters.count(),
             index.next_ids.queue as usize,
             index.next_ids.stream as usize,
         ];
@@ -203,6 +203,23 @@ mod tests {
             read(directory.path()),
             Some(index.encode_metadata().collect())
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_queue_is_backed_up_at_once_and_new_counter_after_the_interval() {
+        let mut index = WalIndex::default();
+        let mut backup = MetadataBackup::new();
+        index.next_ids.queue += 1;
+        assert!(backup.encode_if_due(&mut index, 0).is_some());
+
+        index.counters.open("position").add(1);
+        tokio::time::advance(INTERVAL).await;
+        assert!(backup.encode_if_due(&mut index, 1).is_none());
+        tokio::time::advance(LIGHT_LOAD_INTERVAL).await;
+        assert!(backup.encode_if_due(&mut index, 1).is_some());
+
+        index.next_ids.queue += 1;
+        assert!(backup.encode_if_due(&mut index, 1).is_some());
     }
 
     #[test]
