@@ -29,12 +29,12 @@ use crate::{
 /// evenly spaced timestamps compress better.
 const TOLERANCE_MILLISECONDS: i64 = 2;
 
-/// Results are forwarded together at the end of each such time slice, so that many targets share
-/// one WAL sync and one backend request.
-const SLICE: Duration = Duration::from_secs(1);
+/// Results are forwarded together at the end of each time slice, so that many targets share one WAL
+/// sync and one backend request. This is the longest slice, in milliseconds.
+const SLICE_MILLISECONDS_MAX: i64 = 1000;
 
-/// Results are forwarded immediately if the interval has fewer slices than this.
-const SLICES_MIN: u32 = 10;
+/// The fewest slices in an interval.
+const SLICES_MIN: i64 = 10;
 
 /// A target's timer and reported state. A loop with new settings continues them, so that it does not
 /// skip a scrape that fell due while its predecessor was busy.
@@ -187,11 +187,9 @@ impl<W: Scraper> ScrapeLoop<W> {
             self.statuses
                 .record(self.hash, LastScrape { at, took, error });
 
-            if interval >= SLICE * SLICES_MIN {
-                tokio::select! {
-                    () = stop.cancelled() => {}
-                    () = sleep(end_of_slice()) => {}
-                }
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = sleep(end_of_slice(clock::milliseconds(), interval)) => {}
             }
             let output = self.latest_work.borrow().clone();
             let bytes = Box::pin(output.forward(&self.target, self.key, &mut memory, stop)).await;
@@ -253,11 +251,10 @@ impl<W: Scraper> ScrapeLoop<W> {
     }
 }
 
-/// Time until the end of the current slice.
-fn end_of_slice() -> Duration {
-    let slice = SLICE.as_millis() as u64;
-    let passed = clock::milliseconds().rem_euclid(slice as i64);
-    Duration::from_millis(slice - passed as u64)
+/// Time from `now`, in Unix milliseconds, until the end of its slice.
+fn end_of_slice(now: i64, interval: Duration) -> Duration {
+    let slice = (interval.as_millis() as i64 / SLICES_MIN).clamp(1, SLICE_MILLISECONDS_MAX);
+    Duration::from_millis((slice - now.rem_euclid(slice)) as u64)
 }
 
 /// Returns the timestamp for a scrape at `now`: the scheduled time if it is close enough.
@@ -275,6 +272,20 @@ fn align_timestamp(now: i64, base: i64, interval: Duration) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slice_is_a_tenth_of_the_interval_and_at_most_one_second() {
+        for (interval, expected) in [
+            (60_000, 877),
+            (10_000, 877),
+            (5000, 377),
+            (1000, 77),
+            (5, 1),
+        ] {
+            let remaining = end_of_slice(7123, Duration::from_millis(interval));
+            assert_eq!(remaining, Duration::from_millis(expected), "{interval}");
+        }
+    }
 
     #[test]
     fn aligns_timestamps_within_tolerance() {
