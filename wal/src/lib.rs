@@ -46,11 +46,12 @@ pub use index::pool::Pool;
 pub use lockstep::{enable_lockstep, spawn_blocking};
 pub use log::counter::PersistentCounter;
 pub use log::forecast::SpaceForecast;
+pub use log::linger::Urgency;
 pub use log::metrics::Latency;
 pub use log::queue::{Position, Queue, QueueSet};
 pub use log::reader::{Entry, Reader};
 pub use log::stats::{QueueStats, WalStats};
-pub use log::{Append, NAME_BYTES_MAX, SHARED_BYTES_MIN, Wal};
+pub use log::{Append, CommitOptions, NAME_BYTES_MAX, SHARED_BYTES_MIN, Wal};
 pub use options::{
     COMMIT_BYTES_MAX, Options, PROGRESS_DELAY, Policy, QueueLimits, READ_CHUNK_BYTES,
     READ_CHUNK_BYTES_MIN,

@@ -48,6 +48,7 @@ use crate::index::pool::Pool;
 use crate::log::cleaner::CleanerThread;
 use crate::log::counter::PersistentCounter;
 use crate::log::group::CommitSubmission;
+use crate::log::linger::Urgency;
 use crate::log::queue::{AdmissionMode, Position, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
 use crate::log::shared::SharedState;
@@ -63,8 +64,22 @@ use crate::store::lock::DirectoryLock;
 /// Maximum length of a queue name in bytes. The name is also a metric label.
 pub const NAME_BYTES_MAX: usize = 512;
 
-/// The size of the smallest payload that [`Wal::commit_sharing`] does not copy.
+/// The size of the smallest payload that [`CommitOptions::shares_payloads`] applies to.
 pub const SHARED_BYTES_MIN: usize = LARGE;
+
+/// The options of [`Wal::commit_with`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitOptions {
+    /// If a commit with this key is within [`Options::request_age`] and
+    /// [`Options::request_keys_max`], including across restarts, nothing is appended or counted,
+    /// and the result is [`Committed::Duplicate`].
+    pub key: Option<RequestKey>,
+    /// Whether large payloads are retained instead of copied. Only their length is charged, so a
+    /// payload must not be a slice of a much larger allocation.
+    pub shares_payloads: bool,
+    /// Whether the commit may wait to share an fsync.
+    pub urgency: Urgency,
+}
 
 /// One record to append to a set of queues.
 #[derive(Clone, Debug)]
@@ -467,48 +482,24 @@ impl Wal {
         appends: Vec<Append>,
         counters: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<(), CommitError>> + Send + use<> {
-        let submitted = self.submit(None, appends, counters);
+        let submitted = self.submit(CommitOptions::default(), appends, counters);
         async move { await_commit(submitted).await.map(|_| ()) }
     }
 
-    /// Like [`Wal::commit_counting`], unless a commit with this key is within
-    /// [`Options::request_age`] and [`Options::request_keys_max`], including across restarts. In
-    /// that case nothing is appended or counted, and the result is [`Committed::Duplicate`].
-    pub fn commit_once(
+    /// Like [`Wal::commit_counting`], with options.
+    pub fn commit_with(
         &self,
-        key: RequestKey,
+        mut options: CommitOptions,
         appends: Vec<Append>,
         counters: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
-        let key = self.remembers_requests().then_some(key);
-        await_commit(self.submit(key, appends, counters))
-    }
-
-    /// Commits with or without a key, and does not copy large payloads. The WAL retains them and
-    /// charges only their length, so a payload must not be a slice of a much larger allocation.
-    pub fn commit_sharing(
-        &self,
-        key: Option<RequestKey>,
-        appends: Vec<Append>,
-        counters: Vec<(PersistentCounter, u64)>,
-    ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
-        let key = key.filter(|_| self.remembers_requests());
-        await_commit(self.submit_with_encoder(UnsequencedRecord::sharing, key, appends, counters))
+        options.key = options.key.filter(|_| self.remembers_requests());
+        await_commit(self.submit(options, appends, counters))
     }
 
     pub(crate) fn submit(
         &self,
-        key: Option<RequestKey>,
-        appends: Vec<Append>,
-        counters: Vec<(PersistentCounter, u64)>,
-    ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
-        self.submit_with_encoder(UnsequencedRecord::new, key, appends, counters)
-    }
-
-    fn submit_with_encoder(
-        &self,
-        encode_record: fn(&Record) -> UnsequencedRecord,
-        key: Option<RequestKey>,
+        options: CommitOptions,
         appends: Vec<Append>,
         counters: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
@@ -543,6 +534,12 @@ impl Wal {
             return Err(CommitError::Unavailable(reason));
         };
 
+        let encode_record = if options.shares_payloads {
+            UnsequencedRecord::sharing
+        } else {
+            UnsequencedRecord::new
+        };
+        let urgency = options.urgency.for_size(bytes);
         let appends = appends
             .into_iter()
             .map(|append| (append.queues, encode_record(&append.record)))
@@ -554,11 +551,12 @@ impl Wal {
         let _ = shared.inbox.send(WriterJob::Commit(CommitSubmission {
             appends,
             counters,
-            key,
+            key: options.key,
+            urgency,
             waiting,
             reply,
         }));
-        shared.arrivals.add();
+        shared.arrivals.add(urgency);
         shared.wait_in_lockstep();
         Ok(receiver)
     }

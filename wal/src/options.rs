@@ -99,8 +99,8 @@ pub struct Options {
     /// a slow disk causes backpressure instead of memory growth. 128 MiB is one second of a slow
     /// disk.
     pub waiting_bytes_max: usize,
-    /// How long a group may wait for the callers of the previous group, if there were several. An
-    /// idle WAL never waits. 2 ms covers a round trip to another availability zone.
+    /// How long a group may wait for the callers of the previous group, if there were several. 2 ms
+    /// covers a round trip to another availability zone.
     pub linger: Duration,
     /// The size at which a group is closed. At 8 MiB the syncs cost less than writing the group.
     pub group_bytes_max: usize,

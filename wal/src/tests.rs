@@ -30,7 +30,10 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::{Append, Entry, Options, Outcome, Queue, QueueLimits, QueueSet, Reader, Record, Wal};
+use crate::{
+    Append, CommitOptions, Entry, Options, Outcome, Queue, QueueLimits, QueueSet, Reader, Record,
+    RequestKey, Wal,
+};
 
 /// A temporary directory, in memory if possible: these tests check file contents, not durability.
 fn folder() -> TempDir {
@@ -73,6 +76,20 @@ fn append(queues: &[&Queue], number: u64, size: usize) -> Append {
     Append {
         queues,
         record: record(number, size),
+    }
+}
+
+fn keyed(key: RequestKey) -> CommitOptions {
+    CommitOptions {
+        key: Some(key),
+        ..CommitOptions::default()
+    }
+}
+
+fn sharing() -> CommitOptions {
+    CommitOptions {
+        shares_payloads: true,
+        ..CommitOptions::default()
     }
 }
 

@@ -29,6 +29,7 @@ pub mod peers;
 pub mod pings;
 mod read_ahead;
 mod reading;
+pub(crate) mod request_urgency;
 pub mod reservation;
 pub mod response;
 pub mod server;

@@ -454,7 +454,11 @@ impl TopicReader {
         }
 
         let wal = self.log.ctx.services().wal();
-        wal.commit_sharing(None, appends, Vec::new()).await?;
+        let options = wal::CommitOptions {
+            shares_payloads: true,
+            ..wal::CommitOptions::default()
+        };
+        wal.commit_with(options, appends, Vec::new()).await?;
         for ((key, record), queue) in records.iter().zip(queues) {
             let position = leftovers.take(&queue, record);
             self.topic.window.copied(key, queue, position);

@@ -18,6 +18,7 @@ use crate::index::dedup::{Committed, RequestKey};
 use crate::index::pool::Pool;
 use crate::log::counter::PersistentCounter;
 use crate::log::fair_share::UsageByPool;
+use crate::log::linger::Urgency;
 use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
 use crate::log::store_space::MaintenanceReserve;
@@ -32,6 +33,7 @@ pub(crate) struct CommitSubmission {
     pub(crate) counters: Vec<(PersistentCounter, u64)>,
     /// The deduplication key.
     pub(crate) key: Option<RequestKey>,
+    pub(crate) urgency: Urgency,
     pub(crate) waiting: MemoryReservation,
     pub(crate) reply: Reply,
 }

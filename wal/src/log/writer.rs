@@ -1,8 +1,7 @@
 //! The writer thread: it batches submissions, writes and syncs them as one group, and replies to
 //! all callers.
 //!
-//! An idle WAL commits at once, and the next group accumulates during a sync. A group lingers only
-//! if the previous one had several callers, which are likely to submit again. A failed write is
+//! The next group accumulates during a sync, and may [linger](super::linger). A failed write is
 //! never retried, because the state of the kernel's pages is unknown: the group fails and the store
 //! is reopened.
 
@@ -22,7 +21,7 @@ use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
 use crate::log::appender::SegmentAppender;
 use crate::log::group::{CommitGroup, CommitSubmission};
-use crate::log::linger::LingerDeadline;
+use crate::log::linger::{LingerDeadline, Urgency};
 use crate::log::metrics::WalMetrics;
 use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
@@ -264,9 +263,15 @@ impl WalWriter {
         let limit = self.shared.options.group_bytes_max;
         let mut bytes = first.waiting.bytes();
         let mut submissions = vec![first];
+        let mut may_defer = true;
         while bytes < limit {
+            let weight = self.shared.arrivals.weight();
             let Ok(job) = self.inbox.try_recv() else {
-                let Some(linger) = self.linger.take() else {
+                let deferral = std::mem::take(&mut may_defer).then(|| {
+                    let group = submissions.iter().map(|submission| submission.urgency);
+                    LingerDeadline::of_deferral(weight, group)
+                });
+                let Some(linger) = deferral.flatten().or_else(|| self.linger.take()) else {
                     break;
                 };
                 self.shared.arrivals.wait(&linger, bytes);
@@ -317,11 +322,15 @@ impl WalWriter {
         let next_sequence = self.shared.index().next_ids.sequence;
         let now_ms = self.shared.clock.observe(next_sequence);
         self.deduplicator.evict_expired(now_ms);
+        // The callers of deferrable commits were idle, so they are not expected to commit again.
+        let mut busy_callers = 0;
         for submission in submissions {
+            let is_busy = u64::from(submission.urgency == Urgency::Immediate);
             if submission
                 .key
                 .is_some_and(|key| self.deduplicator.contains(key))
             {
+                busy_callers += is_busy;
                 // The original may be in this group, so reply together with the group.
                 WalMetrics::add(&self.shared.metrics.duplicates, 1);
                 group.replies.push((submission.reply, Committed::Duplicate));
@@ -329,6 +338,7 @@ impl WalWriter {
             }
             match self.admit(&mut group, &submission) {
                 Ok(()) => {
+                    busy_callers += is_busy;
                     self.deduplicator.insert(submission.key);
                     self.shared.index().add_to_group(&mut group, submission);
                 }
@@ -347,7 +357,7 @@ impl WalWriter {
         };
 
         let max_wait = self.shared.options.linger;
-        self.linger = self.shared.arrivals.expect(replies.len(), max_wait);
+        self.linger = self.shared.arrivals.expect(busy_callers, max_wait);
         for (reply, committed) in replies {
             // The data is committed even if the caller has gone.
             let _ = reply.send(result.clone().map(|()| committed));

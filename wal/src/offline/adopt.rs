@@ -16,7 +16,7 @@ use crate::index::dispatch::ReadRange;
 use crate::index::ledger::{Outcome, REQUEUED};
 use crate::log::fetch;
 use crate::log::queue::{Position, Queue};
-use crate::log::{Append, Wal};
+use crate::log::{Append, CommitOptions, Wal};
 use crate::options::{Options, QueueLimits, READ_CHUNK_BYTES};
 use crate::recovery::corruption::Corruption;
 
@@ -243,11 +243,11 @@ fn transfer_records(
             (progress.clone(), next_sequence - progress.get()),
             (boundary.clone(), std::mem::take(&mut new_boundary)),
         ];
-        wait_for_commit(target.submit(None, appends, counters)).map_err(|error| {
-            OfflineError::Failed {
+        wait_for_commit(target.submit(CommitOptions::default(), appends, counters)).map_err(
+            |error| OfflineError::Failed {
                 reason: format!("cannot {action}: {error}"),
-            }
-        })?;
+            },
+        )?;
         adopted.taken += transferred;
 
         let mut index = target.shared().index();

@@ -9,7 +9,7 @@ use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::dedup::RequestKey;
 use crate::log::queue::{Queue, QueueSet};
-use crate::log::{Append, Wal};
+use crate::log::{Append, CommitOptions, Wal};
 use crate::options::{Options, QueueLimits};
 use crate::recovery::Recovery;
 use crate::recovery::quarantine;
@@ -107,7 +107,10 @@ fn restore_records(
         };
         // The key makes a repeated repair idempotent.
         let result = wait_for_commit(wal.submit(
-            Some(restore_request_key(*sequence)),
+            CommitOptions {
+                key: Some(restore_request_key(*sequence)),
+                ..CommitOptions::default()
+            },
             vec![append],
             Vec::new(),
         ));

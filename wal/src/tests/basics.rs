@@ -198,6 +198,25 @@ async fn concurrent_commits_share_syncs_and_are_atomic() {
 }
 
 #[tokio::test]
+async fn deferrable_commit_waits_and_is_then_durable() {
+    let folder = folder();
+    let log = open(folder.path());
+    let a = queue(&log, "a");
+    for number in 0..3 {
+        let arrived = tokio::time::Instant::now();
+        let options = crate::CommitOptions {
+            urgency: crate::Urgency::Deferrable { arrived },
+            ..crate::CommitOptions::default()
+        };
+        let commit = log.commit_with(options, vec![append(&[&a], number, 100)], Vec::new());
+        commit.await.unwrap();
+        assert!(arrived.elapsed() >= Duration::from_millis(5));
+        assert_eq!(log.stats().groups, number + 1);
+    }
+    assert_eq!(drain(&a).await, [0, 1, 2]);
+}
+
+#[tokio::test]
 async fn queue_of_another_wal_is_rejected() {
     let folder = folder();
     let one = open(&folder.path().join("1"));

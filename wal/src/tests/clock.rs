@@ -238,7 +238,7 @@ async fn request_keys_expire_by_elapsed_time() {
     let host = Host::new();
     let commit = async |wal: &Wal, queue: &Queue| {
         let appends = vec![append(&[queue], 1, 100)];
-        let committed = wal.commit_once(RequestKey(7), appends, Vec::new());
+        let committed = wal.commit_with(keyed(RequestKey(7)), appends, Vec::new());
         committed.await.unwrap()
     };
     let wal = open(host.0.path());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{append, drain, number, options, queue};
+use super::{append, drain, number, options, queue, sharing};
 use crate::{Outcome, Wal};
 
 /// Passes the WAL directory to the child process.
@@ -60,7 +60,7 @@ fn victim() {
             for n in (start + caller..).step_by(4) {
                 let size = (n % 90) as usize * 1000;
                 let appends = vec![append(&[&a], n, size), append(&[&a, &b], n, 50)];
-                let done = log.commit_sharing(None, appends, Vec::new());
+                let done = log.commit_with(sharing(), appends, Vec::new());
                 if done.await.is_ok() {
                     println!("acknowledged {n}");
                 }

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use super::{append, copy, drain, folder, open, options, queue};
+use super::{append, copy, drain, folder, keyed, open, options, queue};
 use crate::{CommitError, Committed, QueueLimits, RequestKey, Wal};
 
 /// Commits a record with a deduplication key.
 async fn once(log: &Wal, queue: &crate::Queue, key: u128, number: u64) -> Committed {
-    let commit = log.commit_once(
-        RequestKey(key),
+    let commit = log.commit_with(
+        keyed(RequestKey(key)),
         vec![append(&[queue], number, 100)],
         Vec::new(),
     );
@@ -25,8 +25,8 @@ async fn duplicate_is_recognised_after_a_restart_and_a_kill() {
     for round in 0..2 {
         for n in 0..5 {
             let appends = vec![append(&[&a], n, 100)];
-            let commit = log.commit_once(
-                RequestKey(u128::from(n) << 70),
+            let commit = log.commit_with(
+                keyed(RequestKey(u128::from(n) << 70)),
                 appends,
                 vec![(taken.clone(), 1)],
             );
@@ -65,7 +65,7 @@ async fn concurrent_duplicates_are_appended_once() {
     let commits: Vec<_> = (0..200u64)
         .map(|n| {
             let key = RequestKey(u128::from(n % 20));
-            log.commit_once(key, vec![append(&[&a], n % 20, 5000)], Vec::new())
+            log.commit_with(keyed(key), vec![append(&[&a], n % 20, 5000)], Vec::new())
         })
         .collect();
     let mut appended = 0;
@@ -87,14 +87,14 @@ async fn key_of_a_refused_commit_is_not_stored() {
     let a = log.queue("a", limits).unwrap();
     assert_eq!(once(&log, &a, 1, 1).await, Committed::Appended);
     for _ in 0..2 {
-        let refused = log.commit_once(RequestKey(2), vec![append(&[&a], 2, 10)], Vec::new());
+        let refused = log.commit_with(keyed(RequestKey(2)), vec![append(&[&a], 2, 10)], Vec::new());
         assert!(matches!(refused.await, Err(CommitError::QueueFull { .. })));
     }
     assert_eq!(drain(&a).await, [1]);
     assert_eq!(once(&log, &a, 2, 2).await, Committed::Appended);
     // A commit without queues writes nothing and stores no key.
     for _ in 0..2 {
-        let nobody = log.commit_once(RequestKey(3), vec![append(&[], 3, 10)], Vec::new());
+        let nobody = log.commit_with(keyed(RequestKey(3)), vec![append(&[], 3, 10)], Vec::new());
         assert_eq!(nobody.await, Ok(Committed::Appended));
     }
 }
@@ -110,7 +110,7 @@ async fn keys_expire_by_age_and_count_also_on_disk() {
     let mut commits = Vec::new();
     for key in 0..6000u64 {
         let appends = vec![append(&[&a], key, 10)];
-        commits.push(log.commit_once(RequestKey(key.into()), appends, Vec::new()));
+        commits.push(log.commit_with(keyed(RequestKey(key.into())), appends, Vec::new()));
         if key % 100 == 99 {
             for commit in commits.drain(..) {
                 assert_eq!(commit.await, Ok(Committed::Appended));

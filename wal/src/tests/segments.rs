@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::corruption::flip;
-use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
+use super::{
+    append, copy, drain, fill, folder, next, number, open, options, queue, sharing, store_files,
+};
 use crate::format::frame::AtomicWriteBatch;
 use crate::format::frame::{BLOCK, FrameHeader, FrameLayout};
 use crate::format::metadata::{MetadataKey, QueueProgress};
@@ -158,7 +160,9 @@ async fn lagging_reader_gets_each_record_once_during_checkpoints() {
                 let to: &[_] = if n % 3 == 0 { &[&a] } else { &[&a, &b] };
                 let size = if n % 50 == 1 { 150_000 } else { 30_000 };
                 let appends = vec![append(to, n, size)];
-                log.commit_sharing(None, appends, Vec::new()).await.unwrap();
+                log.commit_with(sharing(), appends, Vec::new())
+                    .await
+                    .unwrap();
             }
         };
         let read = async {

@@ -392,6 +392,9 @@ pub(super) struct PeerServer {
 }
 
 impl grpc_server::GrpcMethodService for PeerServer {
+    // The client has already waited on the node that calls.
+    const MAY_DEFER_COMMITS: bool = false;
+
     async fn respond(&self, call: &mut grpc_server::IncomingCall) -> Response<GrpcResponseBody> {
         if call.head.method != Method::POST || call.head.uri.path() != METHOD {
             let mut response = Response::new(GrpcResponseBody::default());

@@ -22,6 +22,7 @@ use crate::{
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
+    net::request_urgency,
     services::{DeduplicationScope, Services},
     telemetry::RequestDurations,
     tenancy::TenantRegistry,
@@ -830,23 +831,16 @@ impl Intake {
             return Ok(wal::Committed::Appended);
         }
 
-        let wal = self.services.wal();
-        match key {
-            key if shares_buffer => release(turns, wal.commit_sharing(key, appends, counts)).await,
-            Some(key) => release(turns, wal.commit_once(key, appends, counts)).await,
-            None => {
-                let committed = release(turns, wal.commit_counting(appends, counts)).await;
-                committed.map(|()| wal::Committed::Appended)
-            }
-        }
+        let options = wal::CommitOptions {
+            key,
+            shares_payloads: shares_buffer,
+            urgency: request_urgency::current(),
+        };
+        let committed = self.services.wal().commit_with(options, appends, counts);
+        // The WAL has fixed the order, and the next requests can share this fsync.
+        drop(turns);
+        committed.await
     }
-}
-
-/// Ends the turns of a commit before it is awaited. The WAL has fixed its order already, and the next
-/// requests can share its fsync.
-fn release<F>(turns: Vec<CommitTurn>, submitted: F) -> F {
-    drop(turns);
-    submitted
 }
 
 /// Returns a body that the WAL can keep without wasting memory. It is copied unless it is the only

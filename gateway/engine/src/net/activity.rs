@@ -25,15 +25,21 @@ use tokio::{
     sync::{Notify, Semaphore, SemaphorePermit},
     time::Instant,
 };
+use wal::Urgency;
 
 use super::{
     connection_memory::BufferSize,
+    request_urgency::{self, WithUrgency},
     service::{AnyBody, AnyError, AnyService},
     verified_client::VerifiedClient,
 };
 
 /// Maximum number of streaming gRPC calls per connection. They are outside the memory budget.
 const STREAMING_CALLS_MAX: usize = 8;
+
+/// A client that has paused for this long is not waiting to send more, so a short delay of its
+/// response costs it no throughput.
+const IDLE_BEFORE_DEFERRAL: Duration = Duration::from_millis(50);
 
 /// The request counts and activity times of one connection.
 #[derive(Debug)]
@@ -169,6 +175,16 @@ impl ConnectionActivity {
         milliseconds.store(now, Ordering::Relaxed);
     }
 
+    /// The urgency of a request that arrives now, and has not [begun](Self::begin).
+    pub(super) fn urgency(&self) -> Urgency {
+        let arrived = Instant::now();
+        if self.in_flight() == 0 && arrived >= self.last() + IDLE_BEFORE_DEFERRAL {
+            Urgency::Deferrable { arrived }
+        } else {
+            Urgency::Immediate
+        }
+    }
+
     /// Counts a request as in flight until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>) -> InFlightGuard {
         self.requests.fetch_add(1, Ordering::Relaxed);
@@ -226,7 +242,7 @@ impl CountedService {
 type HttpResponse = Result<Response<CountedBody>, Infallible>;
 
 type Counting = future::Map<
-    future::Join<BoxFuture<'static, Response<AnyBody>>, future::Ready<InFlightGuard>>,
+    future::Join<WithUrgency<BoxFuture<'static, Response<AnyBody>>>, future::Ready<InFlightGuard>>,
     fn((Response<AnyBody>, InFlightGuard)) -> HttpResponse,
 >;
 
@@ -245,8 +261,9 @@ impl Service<Request<Incoming>> for CountedService {
 
         let is_http1 = request.version() <= Version::HTTP_11;
         self.activity.is_http1.store(is_http1, Ordering::Relaxed);
+        let urgency = self.activity.urgency();
         let in_flight = future::ready(self.activity.begin());
-        let responding = self.service.respond(request);
+        let responding = request_urgency::scope(urgency, self.service.respond(request));
         future::join(responding, in_flight).map(|(mut response, in_flight)| {
             if response.extensions().get::<CloseConnection>().is_some() {
                 in_flight.0.request_reconnect();
@@ -286,5 +303,29 @@ impl Body for CountedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn request_is_deferrable_only_after_an_idle_period() {
+        let activity = Arc::new(ConnectionActivity::new());
+        assert_eq!(activity.urgency(), Urgency::Immediate);
+
+        let slow_request = activity.begin();
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(activity.urgency(), Urgency::Immediate);
+
+        drop(slow_request);
+        advance(Duration::from_millis(49)).await;
+        assert_eq!(activity.urgency(), Urgency::Immediate);
+        advance(Duration::from_millis(1)).await;
+        let arrived = Instant::now();
+        assert_eq!(activity.urgency(), Urgency::Deferrable { arrived });
     }
 }

@@ -23,13 +23,15 @@ use http_body::{Body, Frame};
 use http_body_util::BodyExt as _;
 use hyper::rt::Executor;
 use tokio::time::timeout;
+use wal::Urgency;
 
 use super::{
-    activity::{ConnectionActivity, InFlightGuard},
+    activity::ConnectionActivity,
     body::{PacedBodyReader, STALL},
     grpc::GrpcResponseBody,
     keepalive::KeepalivePinger,
     large_frames::FRAME_MAX,
+    request_urgency,
     server::{
         CONNECTION_WINDOW, ConnectionIo, HEADER_LIST_SIZE, PENDING_RESETS, STREAM_WINDOW,
         ServerLimits,
@@ -39,6 +41,9 @@ use super::{
 
 /// The methods of a server.
 pub trait GrpcMethodService: Send + Sync + 'static {
+    /// Whether a call on an idle connection may wait to share an fsync.
+    const MAY_DEFER_COMMITS: bool = true;
+
     /// Handles a call. The future is dropped if the client cancels.
     fn respond(
         &self,
@@ -103,7 +108,6 @@ pub(super) trait ErasedGrpcService: Send + Sync {
         self: Arc<Self>,
         call: IncomingCall,
         respond: SendResponse<Bytes>,
-        in_flight: InFlightGuard,
     ) -> BoxFuture<'static, ()>;
 }
 
@@ -112,11 +116,16 @@ impl<S: GrpcMethodService> ErasedGrpcService for S {
         self: Arc<Self>,
         mut call: IncomingCall,
         mut respond: SendResponse<Bytes>,
-        in_flight: InFlightGuard,
     ) -> BoxFuture<'static, ()> {
+        let urgency = if S::MAY_DEFER_COMMITS {
+            call.connection.urgency()
+        } else {
+            Urgency::Immediate
+        };
+        let in_flight = call.connection.begin();
         Box::pin(async move {
             let response = {
-                let mut responding = pin!(self.respond(&mut call));
+                let mut responding = pin!(request_urgency::scope(urgency, self.respond(&mut call)));
                 // Reset streams do not count towards the stream limit, so their work must be cancelled.
                 poll_fn(|context| match responding.as_mut().poll(context) {
                     Poll::Ready(response) => Poll::Ready(Some(response)),
@@ -298,9 +307,7 @@ impl Future for GrpcConnection<'_> {
                 call.head.extensions.insert(certificate.clone());
             }
             let service = this.service.clone();
-            let in_flight = this.activity.begin();
-            this.executor
-                .execute(service.handle(call, respond, in_flight));
+            this.executor.execute(service.handle(call, respond));
         }
 
         // This comes after reading, so that a process that was suspended sees a pending ping
