@@ -19,13 +19,17 @@ TIMEOUT_SECONDS = 60
 CONTAINER_LOG = "pods/shop_shop-1_49cc7c1f-d370-2c40-b268-6ea7486091d6/app/0.log"
 
 
+def format_grpc_path(workload: Workload) -> str:
+    package = "trace" if workload.signal == "traces" else workload.signal
+    return f"/opentelemetry.proto.collector.{package}.v1.{package.title()}Service/Export"
+
+
 @contextmanager
 def connect_grpc(workload: Workload, port: int) -> Iterator[Callable[[bytes], object]]:
-    package = "trace" if workload.signal == "traces" else workload.signal
     # Channels to one address share a connection by default.
     options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
     with grpc.insecure_channel(f"127.0.0.1:{port}", options, grpc.Compression.Gzip) as channel:
-        export = channel.unary_unary(f"/opentelemetry.proto.collector.{package}.v1.{package.title()}Service/Export")
+        export = channel.unary_unary(format_grpc_path(workload))
         yield partial(export, timeout=TIMEOUT_SECONDS)
 
 
@@ -36,6 +40,8 @@ def connect_http(system: System, workload: Workload, port: int) -> Iterator[Call
     if workload.source == "remote-write":
         path = "/api/v1/metrics/write" if system.kind == "corten" else "/api/v1/write"
         headers["Content-Encoding"] = "snappy"
+    elif workload.source == "influx":
+        path, headers = "/write", {"Content-Type": "text/plain"}
 
     def post(body: bytes) -> None:
         connection.request("POST", path, body, headers)

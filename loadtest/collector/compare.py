@@ -12,9 +12,9 @@ import sys
 
 from measurement import Backend, Measurement, measure_pipeline, measure_scrapes
 from systems import System
-from workloads import REALISTIC, TUNED, WORKLOADS, Workload
+from workloads import FIXED_RATE, INFLUX, REALISTIC, TUNED, WORKLOADS, Workload
 
-GROUPS = {"tuned": TUNED, "realistic": REALISTIC}
+GROUPS = {"tuned": TUNED, "realistic": REALISTIC, "fixed-rate": FIXED_RATE, "influx": INFLUX}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -25,6 +25,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--workloads", nargs="+", choices=[*GROUPS, *WORKLOADS], default=list(GROUPS))
     parser.add_argument("--rounds", type=int, choices=range(1, 10), default=3)
     parser.add_argument("--seconds", type=float, default=10, help="the minimum duration of each run")
+    parser.add_argument("--rate", type=int, default=1000, help="the requests per second of the fixed-rate workloads")
     parser.add_argument("--levels", nargs="+", type=int, choices=range(1, 10), default=[], help="also run Corten at these gzip levels")
     return parser.parse_args()
 
@@ -39,11 +40,13 @@ def check_counts(name: str, workload: Workload, runs: list[Measurement]) -> None
 
 
 def print_row(name: str, peer_name: str, corten: Measurement, peer: Measurement) -> None:
+    response_times = f"{corten.median_response_ms:.1f}, {peer.median_response_ms:.1f} | {corten.p99_response_ms:.1f}, {peer.p99_response_ms:.1f}"
     print(
         f"| {name} | {peer_name} | {peer.microseconds_per_item / corten.microseconds_per_item:.2f} "
         f"| {corten.microseconds_per_item:.2f}, {peer.microseconds_per_item:.2f} "
         f"| {corten.peak_mib:.0f}, {peer.peak_mib:.0f} "
-        f"| {corten.bytes_per_item:.1f}, {peer.bytes_per_item:.1f} |",
+        f"| {corten.bytes_per_item:.1f}, {peer.bytes_per_item:.1f} "
+        f"| {response_times if corten.median_response_ms else '|'} |",
         flush=True,
     )
 
@@ -58,7 +61,7 @@ def compare_workload(name: str, backend: Backend, arguments: argparse.Namespace)
     if workload.source == "scrape":
         runs = [measure_scrapes(system, arguments.loadtest, arguments.seconds) for system in systems * arguments.rounds]
     else:
-        runs = [measure_pipeline(system, workload, backend, arguments.seconds) for system in systems * arguments.rounds]
+        runs = [measure_pipeline(system, workload, backend, arguments.seconds, arguments.rate) for system in systems * arguments.rounds]
         check_counts(name, workload, runs)
 
     *corten, peer = (Measurement(*map(statistics.median, zip(*runs[index :: len(systems)]))) for index in range(len(systems)))
@@ -70,7 +73,8 @@ def main() -> None:
     arguments = parse_arguments()
     backend = Backend()
     print("The ratio is the peer's CPU time divided by Corten's. Pairs are Corten's figure and the peer's.\n")
-    print("| Workload | Peer | CPU ratio | µs per item | Peak MiB | Bytes sent per item |\n|---|---|--:|--:|--:|--:|")
+    print("| Workload | Peer | CPU ratio | µs per item | Peak MiB | Bytes sent per item | Median response, ms | 99th percentile, ms |")
+    print("|---|---|--:|--:|--:|--:|--:|--:|")
     for choice in arguments.workloads:
         for name in GROUPS.get(choice, [choice]):
             compare_workload(name, backend, arguments)

@@ -1,22 +1,34 @@
 """Runs one collector on the input of a workload, and measures what it uses."""
 
+import atexit
 import itertools
+import os
+import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import influx
 import remote_write
 import telemetry
-from clients import TIMEOUT_SECONDS, open_input
-from systems import System, find_free_port, prepare_command
+from clients import TIMEOUT_SECONDS, connect_http, open_input
+from fixed_rate import offer_rate
+from systems import STORAGE, System, find_free_port, prepare_command
 from workloads import Workload
+
+# More than the 64 MiB of the WAL's segments.
+FILL_BYTES = 80 << 20
+FILL_REQUEST_BYTES = 256 << 10
 
 
 class Measurement(NamedTuple):
@@ -24,6 +36,9 @@ class Measurement(NamedTuple):
     peak_mib: float
     bytes_per_item: float
     delivered_share: float
+    # Only runs at a fixed rate measure the response time.
+    median_response_ms: float = 0
+    p99_response_ms: float = 0
 
 
 class Backend(ThreadingHTTPServer):
@@ -82,6 +97,48 @@ def wait_for_port(port: int, log: Path) -> None:
     raise RuntimeError(f"the collector did not start: {log.read_text()}")
 
 
+@contextmanager
+def run_process(command: list[str], directory: str, port: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Yields the process once it listens on `port`."""
+    log = Path(directory, "stderr")
+    with log.open("w") as stderr, subprocess.Popen(command, cwd=directory, stderr=stderr) as process:
+        try:
+            wait_for_port(port, log)
+            yield process
+        finally:
+            process.kill()
+
+
+@cache
+def fill_storage(binary: str) -> Path:
+    """Returns a storage directory whose WAL has reached its full size, and has no queued data."""
+    directory = tempfile.mkdtemp()
+    atexit.register(shutil.rmtree, directory)
+    system, workload, port = System("corten", binary), Workload("logs", has_batch=False), find_free_port()
+    body = telemetry.generate_incompressible_log(FILL_REQUEST_BYTES)
+    with Backend() as backend:
+        command = prepare_command(system, workload, directory, port, f"http://127.0.0.1:{backend.server_port}")
+        with run_process(command, directory, port) as process, connect_http(system, workload, port) as post:
+            for _ in range(FILL_BYTES // FILL_REQUEST_BYTES):
+                post(body)
+            backend.wait_until_quiet(1)
+            process.terminate()
+            process.wait(TIMEOUT_SECONDS)
+        backend.shutdown()
+
+    if sum(count_delivered(workload, body) for body in backend.bodies) != FILL_BYTES // FILL_REQUEST_BYTES:
+        raise RuntimeError(f"{binary} did not deliver the data that fills its WAL: {Path(directory, 'stderr').read_text()}")
+    return Path(directory, STORAGE)
+
+
+def copy_filled_storage(binary: str, directory: str) -> None:
+    """An fsync costs twice as much while a WAL segment grows, which it does only in a new storage directory."""
+    for path in shutil.copytree(fill_storage(binary), Path(directory, STORAGE)).rglob("*"):
+        descriptor = os.open(path, os.O_RDONLY)
+        os.fsync(descriptor)
+        os.close(descriptor)
+
+
 def choose_quiet_seconds(workload: Workload) -> float:
     """Exceeds the time for which the pipeline can hold back data."""
     if workload.exporter == "prometheusremotewrite":
@@ -103,34 +160,40 @@ def feed_cycles(send: Callable[[list[bytes]], None], cycles: Iterator[list[bytes
     return count
 
 
-def measure_pipeline(system: System, workload: Workload, backend: Backend, seconds: float) -> Measurement:
-    generate = remote_write.generate_cycles if workload.source == "remote-write" else telemetry.generate_cycles
-    source = generate(workload)
+def measure_pipeline(system: System, workload: Workload, backend: Backend, seconds: float, rate: int) -> Measurement:
+    generators = {"remote-write": remote_write.generate_cycles, "influx": influx.generate_cycles}
+    source = generators.get(workload.source, telemetry.generate_cycles)(workload)
     # The first cycle is slow to generate, so it is prepared before the run.
     cycles = itertools.chain([next(source)], source)
 
     port = find_free_port()
     backend.bodies.clear()
     with tempfile.TemporaryDirectory() as directory:
+        if system.kind == "corten":
+            copy_filled_storage(system.binary, directory)
         command = prepare_command(system, workload, directory, port, f"http://127.0.0.1:{backend.server_port}")
-        log = Path(directory, "stderr")
-        with log.open("w") as stderr, subprocess.Popen(command, cwd=directory, stderr=stderr) as process:
-            try:
-                wait_for_port(port, log)
-                time.sleep(0.3)
-                startup_seconds = read_cpu_seconds(process.pid)
+        with run_process(command, directory, port) as process:
+            time.sleep(0.3)
+            startup_seconds = read_cpu_seconds(process.pid)
 
+            median = p99 = 0.0
+            if workload.has_fixed_rate:
+                requests, response_seconds = offer_rate(workload, port, next(cycles), rate, seconds)
+                items = requests * workload.items_per_request
+                median, p99 = statistics.median(response_seconds), statistics.quantiles(response_seconds, n=100, method="inclusive")[-1]
+            else:
                 with open_input(system, workload, directory, port) as send:
                     items = feed_cycles(send, cycles, seconds) * workload.items_per_cycle
-                backend.wait_until_quiet(choose_quiet_seconds(workload))
-                return Measurement(
-                    (read_cpu_seconds(process.pid) - startup_seconds) / items * 1e6,
-                    read_peak_mib(process.pid),
-                    sum(map(len, backend.bodies)) / items,
-                    sum(count_delivered(workload, body) for body in backend.bodies) / items,
-                )
-            finally:
-                process.kill()
+
+            backend.wait_until_quiet(choose_quiet_seconds(workload))
+            return Measurement(
+                (read_cpu_seconds(process.pid) - startup_seconds) / items * 1e6,
+                read_peak_mib(process.pid),
+                sum(map(len, backend.bodies)) / items,
+                sum(count_delivered(workload, body) for body in backend.bodies) / items,
+                median * 1e3,
+                p99 * 1e3,
+            )
 
 
 def measure_scrapes(system: System, loadtest: str, seconds: float) -> Measurement:

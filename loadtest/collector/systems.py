@@ -11,6 +11,8 @@ from workloads import Workload
 
 # Below the ephemeral range, from which the kernel could assign a port to another socket before its server starts.
 UNASSIGNED_PORTS = iter(random.SystemRandom().sample(range(10000, 14000), 4000))
+# Relative to the working directory of a run.
+STORAGE = "storage"
 
 
 class System(NamedTuple):
@@ -66,7 +68,15 @@ def build_relay_configuration(workload: Workload, port: int, backend: str) -> st
     if workload.relabel_rules:
         text += format_block('prometheus.relabel "bench"', forward, *(format_block("rule", **rule) for rule in workload.relabel_rules))
         forward = "forward_to = [prometheus.relabel.bench.receiver]"
+    if workload.source == "influx":
+        output = format_block("output", "metrics = [otelcol.exporter.prometheus.bench.input]")
+        text += format_block('otelcol.exporter.prometheus "bench"', forward)
+        return text + format_block('otelcol.receiver.influxdb "bench"', output, endpoint=f"127.0.0.1:{port}")
     return text + format_block('prometheus.receive_http "bench"', forward, format_block("http", listen_address="127.0.0.1", listen_port=port))
+
+
+def build_run_command(binary: str, file: Path, admin_port: int) -> list[str]:
+    return [binary, "run", str(file), f"--storage.path={STORAGE}", "--stability.level=experimental", f"--server.http.listen-addr=127.0.0.1:{admin_port}"]
 
 
 def prepare_command(system: System, workload: Workload, directory: str, port: int, backend: str) -> list[str]:
@@ -77,8 +87,8 @@ def prepare_command(system: System, workload: Workload, directory: str, port: in
         relabel = [f"-remoteWrite.relabelConfig={file}"] if workload.relabel_rules else []
         return [system.binary, f"-httpListenAddr=127.0.0.1:{port}", f"-remoteWrite.url={backend}/api/v1/write", "-remoteWrite.forcePromProto", *relabel]
 
-    run = [system.binary, "run", str(file), "--stability.level=experimental", f"--server.http.listen-addr=127.0.0.1:{find_free_port()}"]
-    if workload.source == "remote-write":
+    run = build_run_command(system.binary, file, find_free_port())
+    if workload.peer == "vmagent":
         file.write_text(build_relay_configuration(workload, port, backend))
         return run
 

@@ -199,6 +199,11 @@ def generate_cycles(workload: Workload) -> Iterator[list[bytes]]:
                 advance_points(request, duration)
 
 
+def generate_incompressible_log(size: int) -> bytes:
+    record = {"body": {"bytes_value": Random(1).randbytes(size)}}
+    return gzip.compress(LogsData(resource_logs=[{"scope_logs": [{"log_records": [record]}]}]).SerializeToString())
+
+
 def count_items(signal: str, body: bytes) -> int:
     suffix = FIELD_SUFFIXES[signal]
     resources = getattr(MESSAGES[signal].FromString(gzip.decompress(body)), f"resource_{suffix}")

@@ -11,7 +11,7 @@ SENDERS = 100
 class Workload:
     signal: Literal["logs", "metrics", "traces"]
     processors: dict[str, object] = field(default_factory=dict)
-    source: Literal["protobuf", "json", "file", "sdk", "remote-write", "scrape"] = "protobuf"
+    source: Literal["protobuf", "json", "file", "sdk", "remote-write", "influx", "scrape"] = "protobuf"
     items_per_request: int = 200
     # A run consists of whole cycles, which differ only in timestamps and trace IDs.
     items_per_cycle: int = 20_000
@@ -19,10 +19,12 @@ class Workload:
     has_batch: bool = True
     has_span_metrics: bool = False
     relabel_rules: list[dict[str, object]] = field(default_factory=list)
+    # Otherwise, requests are sent as fast as they are acknowledged.
+    has_fixed_rate: bool = False
 
     @property
     def peer(self) -> str:
-        return "vmagent" if self.source in ("remote-write", "scrape") else "otelcol"
+        return "vmagent" if self.source in ("remote-write", "influx", "scrape") else "otelcol"
 
     @property
     def is_sampled(self) -> bool:
@@ -46,6 +48,7 @@ ACTIONS = [{"key": "user.email", "action": "hash"}, {"key": "client.address", "a
 TUNED = {
     "batch-only": Workload("traces"),
     "five-spans-a-request": Workload("traces", items_per_request=5, items_per_cycle=10_000),
+    "one-log-a-request": Workload("logs", items_per_request=1, items_per_cycle=2000),
     "otlp-json": Workload("traces", source="json"),
     "parse-json-body": transform_logs('merge_maps(attributes, ParseJSON(body), "upsert")', 'set(body, attributes["msg"])'),
     "mask-body": transform_logs(f'replace_pattern(body, "{EMAIL}", "***")', 'replace_pattern(body, "token=[0-9a-f]+", "token=***")'),
@@ -94,4 +97,16 @@ REALISTIC = {
     "scrape": Workload("metrics", source="scrape"),
 }
 
-WORKLOADS = TUNED | REALISTIC
+FIXED_RATE = {
+    "fixed-rate-one-log": replace(TUNED["one-log-a-request"], has_fixed_rate=True),
+    "fixed-rate-five-spans": replace(TUNED["five-spans-a-request"], has_fixed_rate=True),
+    "fixed-rate-sdk-spans": replace(SDK_SPANS, has_fixed_rate=True),
+}
+
+# An item is a field, which becomes one sample.
+INFLUX = {
+    f"influx-{fields}-fields": Workload("metrics", source="influx", items_per_request=fields, items_per_cycle=500 * fields, exporter="prometheusremotewrite")
+    for fields in (100, 1000)
+}
+
+WORKLOADS = TUNED | REALISTIC | FIXED_RATE | INFLUX
