@@ -1,12 +1,13 @@
 """Measures the CPU time and memory of loading a Prometheus file with many jobs, beside Prometheus in agent mode.
 
-Each job has its own regular expressions. The reload changes one of them.
+Each job has its own regular expressions. The reload changes one of them. A second table has the CPU time of `corten test`.
 """
 
 import argparse
 import contextlib
 import json
 import os
+import resource
 import statistics
 import subprocess
 import tempfile
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from measurement import Backend, read_cpu_seconds, read_peak_mib
-from systems import System, find_free_port
+from systems import System, find_free_port, format_block
 
 TIMEOUT_SECONDS = 120
 # A process is idle once it uses less than this fraction of a core.
@@ -76,12 +77,50 @@ def measure_load(system: System, jobs: int, rules: int, backend_port: int) -> Lo
                 process.kill()
 
 
+def build_test_file(jobs: int, tests: int) -> str:
+    """Returns components in Alloy's syntax, four for each job, and tests of their log pipelines."""
+    endpoint = format_block("endpoint", url="http://127.0.0.1:1")
+    blocks = [format_block('prometheus.remote_write "bench"', endpoint), format_block('loki.write "bench"', endpoint)]
+    for job in range(jobs):
+        name = f"job{job}"
+        rules = [format_block("rule", source_labels=[f"label_{rule}"], regex=f"team{job}-(.+)-[0-9a-f]+", target_label=f"target_{rule}") for rule in range(5)]
+        stages = format_block("stage.regex", expression=rf"^team{job} (?P<level>\w+) (?P<text>.*)$") + format_block("stage.labels", 'values = {level = ""}')
+        blocks += [
+            format_block(f'discovery.relabel "{name}"', 'targets = [{__address__ = "127.0.0.1:1"}]', *rules),
+            format_block(f'prometheus.scrape "{name}"', f"targets = discovery.relabel.{name}.output", f"forward_to = [prometheus.relabel.{name}.receiver]"),
+            format_block(f'prometheus.relabel "{name}"', "forward_to = [prometheus.remote_write.bench.receiver]", *rules[:2]),
+            format_block(f'loki.process "{name}"', "forward_to = [loki.write.bench.receiver]", stages),
+        ]
+
+    for test in range(tests):
+        line = f"team{test % jobs} error timeout"
+        inputs = f'inputs = {{"loki.process.job{test % jobs}" = ["{line}"]}}'
+        blocks.append(format_block(f'test "test{test}"', inputs, f'outputs = {{"loki.write.bench" = [`{{level="error"}} {line}`]}}'))
+    return "".join(blocks)
+
+
+def measure_tests(binary: str, jobs: int, tests: int) -> float:
+    """Returns the CPU seconds of `corten test`."""
+    with tempfile.NamedTemporaryFile("w", suffix=".test") as file:
+        file.write(build_test_file(jobs, tests))
+        file.flush()
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        result = subprocess.run([binary, "test", file.name], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+
+    if result.returncode != 0:
+        raise RuntimeError(f"{binary} test failed: {result.stdout}{result.stderr}")
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("prometheus", type=os.path.abspath)
     parser.add_argument("corten", nargs="+", type=os.path.abspath)
     parser.add_argument("--jobs", nargs="+", type=int, default=[500, 2000])
     parser.add_argument("--rules", type=int, default=20, help="of each job")
+    parser.add_argument("--tests", type=int, default=50)
+    parser.add_argument("--test-jobs", type=int, default=50, help="the jobs in the configuration that is tested")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
 
@@ -94,6 +133,11 @@ def main() -> None:
                 start, reload, peak = (statistics.median(values) for values in zip(*costs))
                 print(f"| {jobs} | {Path(system.binary).name} | {start:.2f} | {reload:.2f} | {peak:.0f} |", flush=True)
         backend.shutdown()
+
+    print("\n| Tests | Jobs | Program | `corten test`, CPU s |\n|--:|--:|---|--:|")
+    test_rounds = [[measure_tests(binary, arguments.test_jobs, arguments.tests) for binary in arguments.corten] for _ in range(arguments.rounds)]
+    for binary, seconds in zip(arguments.corten, zip(*test_rounds)):
+        print(f"| {arguments.tests} | {arguments.test_jobs} | {Path(binary).name} | {statistics.median(seconds):.2f} |")
 
 
 if __name__ == "__main__":
