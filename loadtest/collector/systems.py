@@ -29,16 +29,20 @@ def find_free_port() -> int:
     raise SystemExit("no port from 10000 to 13999 is left; run fewer workloads or rounds")
 
 
+def configure_filelog(directory: str, *operators: object) -> dict[str, object]:
+    return {
+        "include": [f"{directory}/pods/*/*/*.log"],
+        "start_at": "beginning",
+        "include_file_path": True,
+        "operators": [{"type": "container"}, *operators],
+    }
+
+
 def build_collector_configuration(workload: Workload, directory: str, port: int, backend: str, gzip_level: int | None) -> str:
     protocol = "grpc" if workload.source == "sdk" else "http"
     receivers: dict[str, object] = {"otlp": {"protocols": {protocol: {"endpoint": f"127.0.0.1:{port}"}}}}
     if workload.source == "file":
-        receivers["filelog"] = {
-            "include": [f"{directory}/pods/*/*/*.log"],
-            "start_at": "beginning",
-            "include_file_path": True,
-            "operators": [{"type": "container"}],
-        }
+        receivers["filelog"] = configure_filelog(directory)
 
     exporter: dict[str, object] = {"endpoint": backend}
     if gzip_level is not None:

@@ -116,6 +116,14 @@ arm64: tools
 	  $(CARGO) build --locked --profile $(PROFILE) --target $(ARM64) --package corten --no-default-features
 	$(E2E)/arm64/emulate $(CARGO_TARGET_DIR)/$(ARM64)/$(PROFILE:dev=debug)/corten demo --duration $(DURATION) $(ARGS)
 
+# The mount namespace removes the agents' file systems, even if the script is killed.
+bench-agent: optimised
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	$(E2E)/backends/build $(TOOLS)/backends victoria-logs vlagent
+	PATH="$(TOOLS)/backends:$$PATH:/usr/sbin" PYTHONPATH=$(E2E)/kubernetes unshare --mount \
+	  $(TOOLS)/$@/bin/python -B loadtest/collector/node_agent.py $(CORTEN) $(BASELINE:%=--baseline %) $(ARGS)
+
 bench-aggregation: optimised aggregation-tools
 	PYTHONPATH=$(E2E) $(TOOLS)/aggregation/bin/python -B $(E2E)/aggregation/benchmark.py $(CORTEN) $(ARGS)
 
