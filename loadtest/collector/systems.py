@@ -74,7 +74,8 @@ def build_relay_configuration(workload: Workload, port: int, backend: str) -> st
         forward = "forward_to = [prometheus.relabel.bench.receiver]"
     if workload.source == "influx":
         output = format_block("output", "metrics = [otelcol.exporter.prometheus.bench.input]")
-        text += format_block('otelcol.exporter.prometheus "bench"', forward)
+        # vmagent adds no target_info, and both must deliver the same samples.
+        text += format_block('otelcol.exporter.prometheus "bench"', forward, include_target_info=False)
         return text + format_block('otelcol.receiver.influxdb "bench"', output, endpoint=f"127.0.0.1:{port}")
     return text + format_block('prometheus.receive_http "bench"', forward, format_block("http", listen_address="127.0.0.1", listen_port=port))
 
