@@ -6,6 +6,7 @@
 mod blockers;
 mod lagging;
 pub(super) mod limits;
+mod loki_frames;
 pub(crate) mod merged_request;
 mod merging;
 pub(in crate::delivery) mod order;

@@ -76,6 +76,7 @@ impl QueueConsumer {
 /// The streams or resources with a line that exceeded [`LINE_AGE_MAX`] when its record was accepted.
 fn find_old_streams(request: &MergedRequest) -> HashSet<u64> {
     let mut old = HashSet::new();
+    let mut record_streams = Vec::new();
     for (record, _) in request.spans() {
         let accepted = record.accepted_at.duration_since(UNIX_EPOCH);
         let limit = accepted.unwrap_or_default().saturating_sub(LINE_AGE_MAX);
@@ -86,6 +87,7 @@ fn find_old_streams(request: &MergedRequest) -> HashSet<u64> {
         let limit = limit.as_nanos() as u64;
         let body = record.plain().unwrap_or_default();
         if request.payload_format == PayloadFormat::Loki {
+            record_streams.push(PayloadFormat::Loki.order(&body));
             for stream in loki::streams(&body) {
                 let mut times = stream.entries().map(|line| line.timestamp_nanoseconds());
                 if times.any(|time| time < limit.cast_signed()) {
@@ -101,6 +103,10 @@ fn find_old_streams(request: &MergedRequest) -> HashSet<u64> {
                 }
             }
         }
+    }
+    if record_streams.len() == request.entries.len() {
+        // The frames can then be joined without decompressing them again.
+        request.record_streams.get_or_init(|| record_streams);
     }
     old
 }

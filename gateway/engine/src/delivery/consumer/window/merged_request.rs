@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{stream_bodies::StreamBodies, time_order::TimeOrderCheck};
+use super::{loki_frames, stream_bodies::StreamBodies, time_order::TimeOrderCheck};
 use crate::{
     batch::{Codec, CodecError, MergeSettings, OtlpFrame, index_cache, offload},
     delivery::{
@@ -48,6 +48,8 @@ pub(crate) struct MergedRequest {
     chunks: OnceLock<(u64, Vec<Bytes>)>,
     /// Set if its streams are sent one by one.
     streams: OnceLock<StreamBodies>,
+    /// The hashes of each record's Loki streams, once its body has been read for sending.
+    pub(crate) record_streams: OnceLock<Vec<Vec<u64>>>,
     /// A time since the Unix epoch that no log line precedes. Zero if the lines were not read.
     pub(crate) lines_from: Duration,
 }
@@ -134,6 +136,7 @@ impl MergedRequest {
             has_late_samples: false,
             chunks: OnceLock::new(),
             streams: OnceLock::new(),
+            record_streams: OnceLock::new(),
             lines_from: Duration::ZERO,
         })
     }
@@ -295,6 +298,7 @@ impl MergedRequest {
         self.plain_bytes += next.frame.plain_length;
         self.entries.push((position, next.items));
         self.records.push(next);
+        self.record_streams.take();
     }
 
     /// The size of the records in memory while they are sent with `codec`.
@@ -424,6 +428,12 @@ impl MergedRequest {
             return Ok(record.frame.clone());
         }
         if let Some(frame) = self.joined(items, codec) {
+            return Ok(frame);
+        }
+        if (self.payload_format, codec) == (PayloadFormat::Loki, Codec::Snappy)
+            && *items == (0..self.items)
+            && let Some(frame) = Box::pin(loki_frames::join(self)).await?
+        {
             return Ok(frame);
         }
         if codec == Codec::Identity
