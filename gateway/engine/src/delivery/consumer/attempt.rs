@@ -13,5 +13,6 @@ mod rejection;
 pub(crate) mod request_sender;
 mod response;
 mod separation;
+mod stale_samples;
 pub(super) mod sub_request;
 pub(super) mod task;

@@ -748,6 +748,62 @@ fn sample_outside_the_window_does_not_expire_other_series() {
     });
 }
 
+/// Scrapes of two targets with 500 series each, of which 77 collide. The second target's samples are
+/// older, and have this many distinct timestamps.
+fn colliding_scrapes(timestamps: u32) -> Vec<Vec<TestItem>> {
+    let scrape = |scrape: u32| -> Vec<TestItem> {
+        let (round, is_second) = (scrape / 2 + 1, scrape % 2 == 1);
+        let sample = |index: u32| {
+            let collides = index % 25 == 7 || (300..360).contains(&index);
+            let (series, offset, fault) = match (is_second, collides) {
+                (false, _) => (index, 500, ItemFault::None),
+                (true, true) => (index, index * timestamps / 500, ItemFault::Late),
+                (true, false) => (500 + index, index * timestamps / 500, ItemFault::None),
+            };
+            TestItem {
+                number: scrape * 500 + index,
+                series,
+                time: i64::from(1000 * round + offset),
+                fault,
+            }
+        };
+        (0..500).map(sample).collect()
+    };
+    (0..4).map(scrape).collect()
+}
+
+#[test]
+fn colliding_series_cost_other_series_no_samples() {
+    for timestamps in [1, 10] {
+        let mut requests = colliding_scrapes(timestamps);
+        // A scrape that is entirely stale uses up the halving budget.
+        let stale = requests[0].iter().map(|item| TestItem {
+            number: 10_000 + item.number,
+            time: 1,
+            fault: ItemFault::Late,
+            ..*item
+        });
+        let stale = stale.collect();
+        requests.insert(1, stale);
+
+        clock::run(async {
+            let backend = RuleBackend::new(BackendKind::Prometheus, &requests, 0, Duration::ZERO);
+            let directory = tempfile::tempdir().unwrap();
+            let gateway = GatewayRun::begin(directory.path(), &backend, settings());
+            for items in &requests {
+                gateway.ingest(items).await;
+                until("the queue is empty", || gateway.stats().items == 0).await;
+            }
+
+            let valid = items_with_fault(&backend.1, |fault| fault == ItemFault::None);
+            let missing = &valid - &backend.0.state.lock().stored;
+            assert_eq!(missing.len(), 0, "{timestamps} timestamps");
+            assert_eq!(gateway.stats().delivered, valid.len() as u64);
+            gateway.end().await;
+        });
+    }
+}
+
 #[test]
 fn backlog_outside_the_window_is_searched_only_once() {
     let scrape = |round: u32| -> Vec<TestItem> {

@@ -56,6 +56,8 @@ pub(crate) struct RequestProgress {
     pub(crate) reached_backend: bool,
     /// Whether the backend has accepted any of it.
     pub(crate) has_accepted_part: bool,
+    /// The index ranges of the halves that the backend has accepted.
+    pub(super) accepted_halves: Vec<Range<u64>>,
     /// The size limit of sub-requests, after a request was too large or timed out.
     pub(crate) bytes_max: Option<NonZeroU64>,
     /// The order of the items, once they are divided by anything but size.

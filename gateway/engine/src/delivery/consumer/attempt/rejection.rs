@@ -9,6 +9,7 @@ use super::{
     histograms::{RequestHistograms, is_about_histograms},
     progress::RequestProgress,
     request_sender::RequestSender,
+    stale_samples,
     sub_request::{SendState, SubRequest},
 };
 use crate::delivery::{
@@ -114,6 +115,12 @@ impl RequestSender {
             if sub.items() > 0 {
                 progress.put_back(sub);
             }
+            return;
+        }
+        if rejection.cause == RejectionCause::Stale
+            && rejection.valid_items == ValidItemsOutcome::RolledBack
+            && stale_samples::split_without_budget(request, progress, &sub)
+        {
             return;
         }
 

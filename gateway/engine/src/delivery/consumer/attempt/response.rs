@@ -106,6 +106,7 @@ impl RequestSender {
             may_park: self.may_park(&failure, request, &sub),
         };
         match decide(verdict, input) {
+            SubRequestAction::Deliver if sub.is_half => progress.accepted_halves.push(sub.range),
             SubRequestAction::Deliver => {}
             SubRequestAction::Drop(items, reason) => {
                 let items = items.min(sub.items());

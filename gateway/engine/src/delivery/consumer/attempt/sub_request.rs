@@ -10,6 +10,8 @@ pub(crate) struct SubRequest {
     pub(crate) state: SendState,
     /// Whether it is part of a sub-request that was halved to find bad items.
     pub(crate) is_half: bool,
+    /// Whether some of its series were sent alone, to find out if all its samples are stale.
+    pub(crate) is_tested: bool,
     /// Consecutive attempts that failed, for any reason.
     pub(crate) retries: u32,
     /// Errors after which it was resent unchanged, so that the receiver could deduplicate it.
