@@ -184,6 +184,17 @@ fn next_message<'a>(fields: &mut Fields<'a>, number: u32) -> Option<&'a [u8]> {
     })
 }
 
+/// Appends an attribute with a string value as field `number`.
+#[inline]
+pub(crate) fn write_string_attribute(out: &mut Vec<u8>, number: u32, key: &str, value: &str) {
+    field::write_nested(out, number, |attribute| {
+        field::write_bytes(attribute, 1, key.as_bytes());
+        field::write_nested(attribute, 2, |any| {
+            field::write_bytes(any, 1, value.as_bytes())
+        });
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

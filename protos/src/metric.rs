@@ -31,6 +31,17 @@ impl MetricKind {
         }
     }
 
+    /// Field number of this type's data in a metric.
+    pub(crate) const fn field(self) -> u32 {
+        match self {
+            Self::Gauge => 5,
+            Self::Sum => 7,
+            Self::Histogram => 9,
+            Self::ExponentialHistogram => 10,
+            Self::Summary => 11,
+        }
+    }
+
     /// Field number of the attributes in a data point of this type.
     pub const fn attributes(self) -> u32 {
         match self {

@@ -1,6 +1,8 @@
 //! Shared building blocks of the translators: errors, limits, and a builder that groups items by
 //! resource and scope.
 
+use std::borrow::Cow;
+
 use indexmap::IndexMap;
 use opentelemetry_proto::tonic::{
     common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
@@ -212,27 +214,39 @@ impl RequestBuilder {
     }
 
     pub(crate) fn resource(&mut self, resource: &Resource) -> Result<ResourceId, FormatError> {
-        let encoded = resource.encode_to_vec();
-        if let Some(index) = self.resources.get_index_of(&encoded) {
+        self.encoded_resource(resource.encode_to_vec().into())
+    }
+
+    fn encoded_resource(&mut self, encoded: Cow<'_, [u8]>) -> Result<ResourceId, FormatError> {
+        if let Some(index) = self.resources.get_index_of(&*encoded) {
             return Ok(ResourceId(index));
         }
         self.charge(GROUP_BYTES + encoded.len())?;
         Ok(ResourceId(
-            self.resources.insert_full(encoded, IndexMap::new()).0,
+            self.resources
+                .insert_full(encoded.into_owned(), IndexMap::new())
+                .0,
         ))
     }
 
     pub(crate) fn scope(
         &mut self,
-        ResourceId(resource): ResourceId,
+        resource: ResourceId,
         scope: &InstrumentationScope,
     ) -> Result<ScopeId, FormatError> {
-        let encoded = scope.encode_to_vec();
-        if let Some(index) = self.resources[resource].get_index_of(&encoded) {
+        self.encoded_scope(resource, scope.encode_to_vec().into())
+    }
+
+    fn encoded_scope(
+        &mut self,
+        ResourceId(resource): ResourceId,
+        encoded: Cow<'_, [u8]>,
+    ) -> Result<ScopeId, FormatError> {
+        if let Some(index) = self.resources[resource].get_index_of(&*encoded) {
             return Ok(ScopeId(resource, index));
         }
         self.charge(GROUP_BYTES + encoded.len())?;
-        let (index, _) = self.resources[resource].insert_full(encoded, Vec::new());
+        let (index, _) = self.resources[resource].insert_full(encoded.into_owned(), Vec::new());
         Ok(ScopeId(resource, index))
     }
 
@@ -245,6 +259,16 @@ impl RequestBuilder {
         self.scope(resource, scope)
     }
 
+    /// Like [`Self::group`], for a resource and scope that are already encoded.
+    pub(crate) fn encoded_group(
+        &mut self,
+        resource: &[u8],
+        scope: &[u8],
+    ) -> Result<ScopeId, FormatError> {
+        let resource = self.encoded_resource(resource.into())?;
+        self.encoded_scope(resource, scope.into())
+    }
+
     pub(crate) fn push(&mut self, scope: ScopeId, item: &impl Message) -> Result<(), FormatError> {
         self.charge(prost::encoding::message::encoded_len(2, item))?;
         prost::encoding::message::encode(2, item, &mut self.resources[scope.0][scope.1]);
@@ -255,6 +279,20 @@ impl RequestBuilder {
         self.charge(field_len(item.len()))?;
         field::write_bytes(&mut self.resources[scope.0][scope.1], 2, item);
         Ok(())
+    }
+
+    /// Adds the item whose fields `write_item` appends. It is charged afterwards, so its size must be
+    /// proportional to the input.
+    pub(crate) fn push_with(
+        &mut self,
+        scope: ScopeId,
+        write_item: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), FormatError> {
+        let items = &mut self.resources[scope.0][scope.1];
+        let start = items.len();
+        field::write_nested(items, 2, write_item);
+        let bytes = items.len() - start;
+        self.charge(bytes)
     }
 
     pub(crate) fn add(

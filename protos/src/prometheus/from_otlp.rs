@@ -7,6 +7,7 @@ mod buckets;
 mod delta_series;
 mod exemplar;
 mod label_order;
+mod metric_fields;
 mod name;
 mod point;
 mod point_fields;
@@ -22,6 +23,7 @@ use crate::attribute::write_value;
 use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Scope, resources};
 use buckets::BucketBuffers;
 use label_order::{EncodedAttribute, LabelOrderCache};
+use metric_fields::MetricFields;
 use name::{LabelNameCache, MetricNameCache, NameRules};
 use point_labels::PointLabels;
 
@@ -182,6 +184,8 @@ struct ResourceContext<'a, 'b> {
     attributes: Vec<Attribute<'a>>,
     /// A buffer for the attributes of a point.
     point_attributes: Vec<EncodedAttribute<'a>>,
+    /// The type, timestamp and attribute fields of the previous point in the current scope.
+    previous_point: Option<(Kind, i64, &'a [u8])>,
 }
 
 impl<'a, 'b> ResourceContext<'a, 'b> {
@@ -193,6 +197,7 @@ impl<'a, 'b> ResourceContext<'a, 'b> {
             resource,
             attributes: resource.attributes().collect(),
             point_attributes: Vec::new(),
+            previous_point: None,
         }
     }
 }
@@ -365,6 +370,7 @@ impl Converter {
         }
 
         self.share_scope_labels(scope, request.options);
+        request.previous_point = None;
         scope
             .entries()
             .try_for_each(|metric| self.metric(request, Metric::new(metric)))
@@ -430,13 +436,13 @@ impl Converter {
         request: &mut ResourceContext<'a, '_>,
         metric: Metric<'a>,
     ) -> Result<(), OutputLimitError> {
-        // Reading a field of an encoded metric scans all of its points, so read it once.
-        let is_monotonic = metric.is_monotonic();
+        let fields = MetricFields::read(metric);
+        let is_monotonic = fields.is_monotonic;
         let name = self
             .metric_names
-            .get(metric, is_monotonic, request.options.suffixes);
+            .get(metric, fields, request.options.suffixes);
         let points = || metric.count_points();
-        let kind = match metric.kind() {
+        let kind = match fields.kind {
             Some(kind) if !name.is_empty() => kind,
             _ => {
                 self.dropped.unnamed += points();

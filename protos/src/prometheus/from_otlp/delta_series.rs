@@ -2,6 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use super::metric_fields::MetricFields;
 use super::point_fields::PointFields;
 use super::{Converter, LabelNameCache, Options, OutputLimitError, ResourceContext};
 use crate::temporality::has_monotonic_deltas;
@@ -49,10 +50,8 @@ impl Converter {
                 self.share_scope_labels(scope, options);
                 let metrics = scope.entries().map(Metric::new);
                 for metric in metrics.filter(|metric| has_monotonic_deltas(*metric)) {
-                    let is_monotonic = metric.is_monotonic();
-                    let name = self
-                        .metric_names
-                        .get(metric, is_monotonic, options.suffixes);
+                    let fields = MetricFields::read(metric);
+                    let name = self.metric_names.get(metric, fields, options.suffixes);
                     self.point_labels.set_name(&name);
                     for point in metric.points() {
                         PointFields::read(point, &mut request.point_attributes);

@@ -2,9 +2,11 @@
 //! compatibility specification.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::{fmt::Debug, panic::RefUnwindSafe, sync::Arc};
 
+use hashbrown::HashMap;
+
+use super::metric_fields::MetricFields;
 use crate::{Metric, MetricKind};
 
 /// Naming rules that replace Alloy's. An empty name drops the metric or label.
@@ -160,26 +162,30 @@ impl MetricNameCache {
     const NAMES_MAX: usize = 1024;
     const KEY_BYTES_MAX: usize = 128;
 
-    /// Returns the [`metric_name`]. The caller passes `is_monotonic`, because reading it scans all points.
+    /// Returns the [`metric_name`]. `fields` must be those of `metric`.
     pub(super) fn get(
         &mut self,
         metric: Metric<'_>,
-        is_monotonic: bool,
+        fields: MetricFields<'_>,
         suffixes: bool,
     ) -> Arc<str> {
-        let name = metric.name();
-        let unit = metric.unit();
+        let MetricFields {
+            name,
+            unit,
+            kind,
+            is_monotonic,
+        } = fields;
         if name.len() + unit.len() > Self::KEY_BYTES_MAX {
             return self.rules.metric_name(metric, suffixes).into();
         }
 
-        let is_gauge = metric.kind() == Some(MetricKind::Gauge);
+        let is_gauge = kind == Some(MetricKind::Gauge);
         self.key.clear();
         self.key
             .extend([suffixes, is_monotonic, is_gauge].map(u8::from));
         self.key.push(name.len() as u8);
-        self.key.extend_from_slice(name.as_bytes());
-        self.key.extend_from_slice(unit.as_bytes());
+        self.key.extend_from_slice(name);
+        self.key.extend_from_slice(unit);
         if let Some(translated) = self.names.get(&self.key) {
             return translated.clone();
         }
@@ -381,7 +387,7 @@ mod tests {
                 crate::field::write_bytes(&mut encoded, 3, unit.as_bytes());
                 let metric = Metric::new(&encoded);
                 for suffixes in [true, false] {
-                    let cached = cache.get(metric, metric.is_monotonic(), suffixes);
+                    let cached = cache.get(metric, MetricFields::read(metric), suffixes);
                     assert_eq!(*cached, *metric_name(metric, suffixes));
                 }
             }

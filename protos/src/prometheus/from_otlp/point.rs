@@ -55,10 +55,17 @@ impl Converter {
         name: &str,
         point: DataPoint<'a>,
     ) -> Result<(), OutputLimitError> {
-        let fields = PointFields::read(point, &mut request.point_attributes);
+        let (fields, attributes) = PointFields::read(point, &mut request.point_attributes);
         let PointFields { times, value, .. } = fields;
-        self.label_point(request, point);
-        self.record_time(times.time);
+        // Consecutive metrics often describe the same object, such as the fields of an Influx line.
+        let current = Some((point.kind(), times.time, attributes));
+        if request.previous_point == current {
+            self.point_labels.clear_bound();
+        } else {
+            request.previous_point = current;
+            self.label_point(request, point);
+            self.record_time(times.time);
+        }
 
         match point.kind() {
             Kind::Sum if is_monotonic => {

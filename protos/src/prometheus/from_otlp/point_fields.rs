@@ -38,11 +38,12 @@ pub(super) struct PointFields {
 }
 
 impl PointFields {
-    /// Also fills `attributes`, with at most one more than [`KEYS_MAX`].
+    /// Also fills `attributes`, with at most one more than [`KEYS_MAX`], and returns the part of the
+    /// point from its first attribute to its last.
     pub(super) fn read<'a>(
         point: DataPoint<'a>,
         attributes: &mut Vec<EncodedAttribute<'a>>,
-    ) -> Self {
+    ) -> (Self, &'a [u8]) {
         let milliseconds = |nanoseconds: u64| (nanoseconds / 1_000_000) as i64;
         let kind = point.kind();
         let attributes_number = kind.attributes();
@@ -56,13 +57,20 @@ impl PointFields {
 
         let mut fields = Self::default();
         let mut start = 0;
+        let mut offset = 0;
+        let mut attribute_range = 0..0;
         attributes.clear();
         for field in point.fields() {
+            offset += field.raw.len();
             match (field.value, field.number) {
-                (Value::Bytes(message), number)
-                    if number == attributes_number && attributes.len() <= KEYS_MAX =>
-                {
-                    attributes.push(read_attribute(message));
+                (Value::Bytes(message), number) if number == attributes_number => {
+                    if attributes.is_empty() {
+                        attribute_range.start = offset - field.raw.len();
+                    }
+                    attribute_range.end = offset;
+                    if attributes.len() <= KEYS_MAX {
+                        attributes.push(read_attribute(message));
+                    }
                 }
                 (Value::Bytes(_), number) if Some(number) == exemplars_number => {
                     fields.exemplars = exemplars_number
@@ -81,6 +89,6 @@ impl PointFields {
         }
 
         fields.times.start = (0 < start && start < fields.times.time).then_some(start);
-        fields
+        (fields, &point.bytes()[attribute_range])
     }
 }

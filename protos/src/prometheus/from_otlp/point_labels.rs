@@ -122,6 +122,11 @@ impl PointLabels {
         self.bound = Some(slot);
     }
 
+    /// Removes the `le` or `quantile` label of the previous series.
+    pub(super) fn clear_bound(&mut self) {
+        self.bound = None;
+    }
+
     /// Sets `le` for the last bucket.
     pub(super) fn set_infinite_bound(&mut self) {
         self.set_bound(CACHED_BOUNDS - 1, f64::INFINITY);

@@ -510,6 +510,37 @@ fn points_that_may_be_out_of_order_are_reported() {
     }
 }
 
+#[test]
+fn points_with_equal_attributes_convert_as_they_do_alone() {
+    let options = Options {
+        scope_labels: true,
+        ..BARE
+    };
+    let with_attribute = |value| {
+        let attributes = format!(r#""attributes": [{}], "count""#, attribute("a", value));
+        HISTOGRAM.replace(r#""count""#, &attributes)
+    };
+    let [first, second] = ["1", "2"].map(with_attribute);
+    let metrics = [
+        &*first, &*first, &*second, HISTOGRAM, COUNTER, COUNTER, &*first,
+    ];
+    let alone = metrics.map(|metric| convert(&request(&shop(), metric), options).body);
+    let body = request(&shop(), &metrics.join(","));
+    let expected = render(&alone.concat());
+    assert_eq!(render(&convert(&body, options).body), expected);
+
+    // The last point of one scope equals the first of the next.
+    let mut decoded = crate::otlp::ExportMetricsServiceRequest::decode(&*body).unwrap();
+    let scopes = &mut decoded.resource_metrics[0].scope_metrics;
+    scopes.push(scopes[0].clone());
+    scopes[1].scope.as_mut().unwrap().name = "other".to_owned();
+    let both = render(&convert(&decoded.encode_to_vec(), options).body);
+    assert_eq!(
+        both,
+        format!("{expected}{}", expected.replace("lib", "other"))
+    );
+}
+
 /// Takes the path for zero samples, but requests none.
 struct NoNewStarts;
 

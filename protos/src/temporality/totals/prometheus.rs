@@ -7,7 +7,8 @@ use hashbrown::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{AppliedDeltas, RunningTotals, STEP, SendRules};
-use crate::field::{write_bytes, write_fixed64, write_nested};
+use crate::attribute::write_string_attribute;
+use crate::field::write_fixed64;
 use crate::metric::{DataPoint, MetricKind};
 use crate::prometheus::from_otlp::{DeltaSeries, native_histogram};
 use crate::temporality::point::{ParsedPoint, TIME, copy_without};
@@ -96,12 +97,8 @@ fn copy_as_sample(delta: ParsedPoint<'_>, instance: &str) -> Vec<u8> {
 
     let mut attributes = delta.encoded.attributes();
     if !attributes.any(|attribute| matches!(attribute.key, INSTANCE_ATTRIBUTE | INSTANCE_LABEL)) {
-        write_nested(&mut copy, delta.encoded.kind().attributes(), |attribute| {
-            write_bytes(attribute, 1, INSTANCE_ATTRIBUTE.as_bytes());
-            write_nested(attribute, 2, |value| {
-                write_bytes(value, 1, instance.as_bytes());
-            });
-        });
+        let number = delta.encoded.kind().attributes();
+        write_string_attribute(&mut copy, number, INSTANCE_ATTRIBUTE, instance);
     }
     copy
 }
