@@ -34,10 +34,13 @@ pub struct GlobMatches {
     pub errors: Vec<(PathBuf, io::Error)>,
     /// The first match that is a directory, a broken symlink or a special file.
     pub not_a_file: Option<PathBuf>,
+    /// The reusable listings that determine the result. `None` if it depends on anything else.
+    pub(super) listings: Option<Vec<Arc<DirectoryListing>>>,
 }
 
 impl GlobMatches {
     fn add_error(&mut self, path: &Path, error: io::Error) {
+        self.listings = None;
         let is_absent = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
         if !is_absent && self.errors.len() < ERRORS_MAX {
             self.errors.push((path.to_owned(), error));
@@ -46,6 +49,7 @@ impl GlobMatches {
 
     /// Adds a matching path of unknown type.
     pub(super) fn add_path(&mut self, path: PathBuf) {
+        self.listings = None;
         match fs::metadata(&path) {
             Ok(about) if about.is_file() => {
                 self.files.insert(path);
@@ -167,7 +171,10 @@ impl Glob {
         let mut walk = DirectoryWalk {
             cache,
             seen: 0,
-            found: GlobMatches::default(),
+            found: GlobMatches {
+                listings: Some(Vec::new()),
+                ..GlobMatches::default()
+            },
             above: Vec::new(),
         };
         if !self.is_path {
@@ -217,6 +224,7 @@ impl DirectoryWalk<'_> {
                     Err(error) => return self.found.add_error(directory, error),
                 };
                 if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
+                    self.found.listings = None;
                     return;
                 }
 
@@ -251,6 +259,10 @@ impl DirectoryWalk<'_> {
             return Arc::default();
         }
         let listing = self.cache.list(directory);
+        match &mut self.found.listings {
+            Some(listings) if listing.is_reusable() => listings.push(listing.clone()),
+            listings => *listings = None,
+        }
         if let Some(error) = &listing.error {
             self.found
                 .add_error(directory, io::Error::new(error.kind(), error.to_string()));

@@ -250,8 +250,14 @@ impl<S: TailSource> TailedFiles<S> {
     /// Waits until the next poll is due. Cancel-safe.
     pub async fn until_due(&mut self) {
         loop {
+            // Without active or unopened files, only the poll of the idle files has work to do.
+            let due = if self.active.is_empty() && !self.has_unopened {
+                self.next_poll.max(self.next_quiet_poll)
+            } else {
+                self.next_poll
+            };
             tokio::select! {
-                () = sleep_until(self.next_poll) => return,
+                () = sleep_until(due) => return,
                 Some(result) = self.reading.join_next() => {
                     for file in self.collect(result) {
                         self.schedule(file);

@@ -11,7 +11,16 @@ use engine::{
     graph::{StateKind, TargetState},
 };
 
-use super::{DirectoryCache, Glob, GlobError};
+use super::{DirectoryCache, Glob, GlobError, directory_cache::DirectoryListing};
+
+/// The result of searching for one pattern.
+pub(super) struct PatternMatches {
+    /// A target for each matching file.
+    pub(super) targets: Vec<Target>,
+    pub(super) state: TargetState,
+    /// The listings that determine the result. `None` if it depends on anything else.
+    pub(super) listings: Option<Vec<Arc<DirectoryListing>>>,
+}
 
 /// A glob pattern with the labels for its matches.
 #[derive(Clone, Debug)]
@@ -64,7 +73,7 @@ impl LabeledPattern {
         let mut cache = DirectoryCache::default();
         patterns
             .iter()
-            .flat_map(|pattern| pattern.search(ignore_older_than, &mut cache).0)
+            .flat_map(|pattern| pattern.search(ignore_older_than, &mut cache).targets)
             .collect()
     }
 
@@ -119,15 +128,29 @@ impl LabeledPattern {
             .any(|glob| glob.is_match(&path.to_string_lossy()))
     }
 
-    /// Returns a target for each matching file, and the state of the pattern.
+    /// Whether the pattern also names one path, whatever special characters it has. Blocks.
+    fn is_literal(&self) -> bool {
+        self.glob.is_path() || Path::new(&self.path).is_file()
+    }
+
+    /// Whether a search would repeat the result that came with `listings`. Blocks.
+    pub(super) fn is_unchanged(
+        &self,
+        listings: &[Arc<DirectoryListing>],
+        cache: &mut DirectoryCache,
+    ) -> bool {
+        listings.iter().all(|listing| cache.is_current(listing)) && !self.is_literal()
+    }
+
+    /// Searches for the matching files. Blocks.
     pub(super) fn search(
         &self,
         ignore_older_than: Duration,
         cache: &mut DirectoryCache,
-    ) -> (Vec<Target>, TargetState) {
+    ) -> PatternMatches {
         let pattern = &self.path;
         let mut found = self.glob.search_in(cache);
-        if self.glob.is_path() || Path::new(pattern).is_file() {
+        if self.is_literal() {
             found.add_path(PathBuf::from(pattern));
         }
 
@@ -170,7 +193,12 @@ impl LabeledPattern {
             (None, 1) => (StateKind::Working, format!("1 file matches {pattern}")),
             (None, count) => (StateKind::Working, format!("{count} files match {pattern}")),
         };
-        (targets, TargetState::new(pattern, kind, message))
+        PatternMatches {
+            targets,
+            state: TargetState::new(pattern, kind, message),
+            // A file's age changes without a change to its directory.
+            listings: found.listings.filter(|_| ignore_older_than.is_zero()),
+        }
     }
 }
 
@@ -260,7 +288,7 @@ mod tests {
                 ("__path__", format!("{}/{pattern}", root.display())),
                 ("__path_exclude__", format!("{}/skip*", root.display())),
             ]);
-            let (_, state) = LabeledPattern::all(&[target]).unwrap()[0]
+            let PatternMatches { state, .. } = LabeledPattern::all(&[target]).unwrap()[0]
                 .search(Duration::from_secs(3600), &mut DirectoryCache::default());
             assert!(
                 state.kind == kind && state.message.contains(cause),

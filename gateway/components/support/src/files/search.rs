@@ -16,7 +16,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{DirectoryCache, Glob, GlobError, LabeledPattern, ListOrigin};
+use super::{
+    DirectoryCache, Glob, GlobError, LabeledPattern, ListOrigin, directory_cache::DirectoryListing,
+};
 use crate::{
     clock,
     targets::{ListVersion, TargetList, describe_unusable},
@@ -97,14 +99,22 @@ struct SearchedPattern {
     pattern: LabeledPattern,
     files: Vec<Target>,
     state: Option<TargetState>,
+    /// The listings that determine `files` and `state`. `None` if they depend on anything else.
+    listings: Option<Vec<Arc<DirectoryListing>>>,
 }
 
 impl SearchedPattern {
     /// Returns whether a file has disappeared since the last search. Blocks.
     fn search(&mut self, ignore_older_than: Duration, cache: &mut DirectoryCache) -> bool {
-        let (files, state) = self.pattern.search(ignore_older_than, cache);
-        self.state = Some(state);
-        let previous = std::mem::replace(&mut self.files, files);
+        if let Some(listings) = &self.listings
+            && self.pattern.is_unchanged(listings, cache)
+        {
+            return false;
+        }
+        let matches = self.pattern.search(ignore_older_than, cache);
+        self.state = Some(matches.state);
+        self.listings = matches.listings;
+        let previous = std::mem::replace(&mut self.files, matches.targets);
         if previous.is_empty() || previous == self.files {
             return false;
         }
@@ -119,7 +129,7 @@ impl SearchedPattern {
         cache: &mut DirectoryCache,
     ) -> Vec<Target> {
         let known: HashSet<&Target> = self.files.iter().collect();
-        let (mut files, _) = self.pattern.search(ignore_older_than, cache);
+        let mut files = self.pattern.search(ignore_older_than, cache).targets;
         files.retain(|file| !known.contains(file));
         files
     }
@@ -127,6 +137,7 @@ impl SearchedPattern {
 
 struct SearchResult {
     patterns: Vec<SearchedPattern>,
+    cache: DirectoryCache,
     /// The new files of the removed patterns.
     last_files: Vec<Target>,
     /// The CPU time, if all patterns were searched.
@@ -137,6 +148,8 @@ struct SearchResult {
 pub struct GlobSearch {
     /// Empty during a search.
     patterns: Vec<SearchedPattern>,
+    /// Empty during a search.
+    cache: DirectoryCache,
     /// Files that appeared just before their pattern was removed, such as the log of a container's
     /// last restart. Each is listed until the given time.
     last_files: Vec<(Target, Instant)>,
@@ -164,6 +177,7 @@ impl GlobSearch {
     pub fn new(excludes: &[Glob], ignore_older_than: Duration, period: Duration) -> Self {
         Self {
             patterns: Vec::new(),
+            cache: DirectoryCache::default(),
             last_files: Vec::new(),
             origin: ListOrigin::PendingTargets,
             version: ListVersion::default(),
@@ -205,6 +219,7 @@ impl GlobSearch {
                     pattern,
                     files: Vec::new(),
                     state: None,
+                    listings: None,
                 });
             }
         }
@@ -254,14 +269,18 @@ impl GlobSearch {
         }
         let search = self.search.get_or_insert_with(|| {
             let patterns = std::mem::take(&mut self.patterns);
+            let cache = std::mem::take(&mut self.cache);
             let is_full = self.next.is_none_or(|next| next <= Instant::now());
             let age = self.ignore_older_than;
-            tokio::task::spawn_blocking(move || search_patterns(patterns, &removed, is_full, age))
+            tokio::task::spawn_blocking(move || {
+                search_patterns(patterns, cache, &removed, is_full, age)
+            })
         });
         let result = search.await;
         self.search = None;
         let SearchResult {
             patterns,
+            cache,
             last_files,
             cpu_time,
         } = result?;
@@ -269,6 +288,7 @@ impl GlobSearch {
         self.last_files
             .extend(last_files.into_iter().map(|file| (file, until)));
         self.patterns = patterns;
+        self.cache = cache;
         if let Some(cpu_time) = cpu_time {
             let pause = (cpu_time * SHARE).min(PAUSE_MAX);
             self.earliest = Some(Instant::now() + pause);
@@ -303,12 +323,13 @@ impl GlobSearch {
 /// Searches all patterns if `is_full`, or else those without a match. Blocks.
 fn search_patterns(
     mut patterns: Vec<SearchedPattern>,
+    mut cache: DirectoryCache,
     removed: &[SearchedPattern],
     is_full: bool,
     ignore_older_than: Duration,
 ) -> SearchResult {
     let started = clock::thread_cpu_time();
-    let mut cache = DirectoryCache::default();
+    cache.begin_search();
     let last_files = removed
         .iter()
         .flat_map(|searched| searched.find_new_files(ignore_older_than, &mut cache))
@@ -325,11 +346,12 @@ fn search_patterns(
     // Closing a log in the middle of its rotation would split the record that spans both files.
     if !shrunk.is_empty() {
         std::thread::sleep(ROTATION_GAP);
-        let mut cache = DirectoryCache::default();
+        cache.begin_search();
         for searched in shrunk {
             let first = searched.files.clone();
             searched.search(ignore_older_than, &mut cache);
-            // Another log may be rotating now.
+            // Another log may be rotating now. The next search removes the files that stay missing.
+            searched.listings = None;
             let second: HashSet<Target> = searched.files.iter().cloned().collect();
             searched
                 .files
@@ -338,6 +360,7 @@ fn search_patterns(
     }
     SearchResult {
         patterns,
+        cache,
         last_files,
         cpu_time,
     }

@@ -135,7 +135,8 @@ pub struct Arguments {
     /// The Collector operators to apply to entries, each with its `type` and settings.
     #[attr(default)]
     operators: Vec<Object>,
-    /// How often to check for new files and new lines.
+    /// How often to check for new files and new lines. A directory whose timestamps are unchanged is
+    /// listed only every ten seconds.
     #[attr(default = "200ms")]
     poll_interval: Duration,
     /// Whether empty lines become entries, for example for a `recombine` operator. It cannot be used
@@ -480,36 +481,42 @@ impl graph::Component for Component {
 
         let mut logs = TailedFiles::new(Arc::new(files));
         let mut known = None;
+        // Ordering and the filebeat block can select other files from an unchanged list.
+        let is_selected_by_path = order.is_none() && selector.is_none();
+        let mut last_list = None;
         let states = self.ctx.states().publisher();
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
                 found = search.find(&self.ctx) => {
-                    let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
                     let searched = found?;
-                    let found = searched.list.iter();
-                    let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
-                    let found = found.chain(rotated_away.iter().cloned());
-                    let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
-                    let found: Vec<String> = found.into_iter().collect();
-                    let has_candidates = !found.is_empty();
-                    let found = match &order {
-                        Some(order) => order.choose(found),
-                        None => found,
-                    };
-                    let found = match &mut selector {
-                        Some(selector) => selector.select(found),
-                        None => found.into_iter().map(|path| (path, Labels::default())).collect(),
-                    };
-                    if has_candidates && found.is_empty() {
-                        let message = "ordering_criteria or the filebeat block selects none of the matching files";
-                        states.set("", StateKind::NoMatch, message);
-                    } else {
-                        states.remove("");
-                    }
-                    if known.as_ref() != Some(&found) {
-                        logs.follow(found.clone(), &searched).await?;
-                        known = Some(found);
+                    if !is_selected_by_path || last_list.as_ref() != Some(&searched.list) {
+                        let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
+                        let found = searched.list.iter();
+                        let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
+                        let found = found.chain(rotated_away.iter().cloned());
+                        let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
+                        let found: Vec<String> = found.into_iter().collect();
+                        let has_candidates = !found.is_empty();
+                        let found = match &order {
+                            Some(order) => order.choose(found),
+                            None => found,
+                        };
+                        let found = match &mut selector {
+                            Some(selector) => selector.select(found),
+                            None => found.into_iter().map(|path| (path, Labels::default())).collect(),
+                        };
+                        if has_candidates && found.is_empty() {
+                            let message = "ordering_criteria or the filebeat block selects none of the matching files";
+                            states.set("", StateKind::NoMatch, message);
+                        } else {
+                            states.remove("");
+                        }
+                        if known.as_ref() != Some(&found) {
+                            logs.follow(found.clone(), &searched).await?;
+                            known = Some(found);
+                        }
+                        last_list = Some(searched.list);
                     }
                     if self.drain.is_cancelled() {
                         stop.run_until_cancelled(logs.drain()).await;
