@@ -52,8 +52,8 @@ pub(super) fn rows_of(tenant: &str, usage: &TenantUsage, cluster: &ClusterUsage)
             .flatten();
         let row = |sent: Option<&DestinationUsage>| {
             let totals = sent.map(|sent| sent.totals.get(signal)).unwrap_or_default();
-            // Such a destination gets copies of data that counts for other tenants. The margin is for
-            // requests that a crash repeats.
+            // Data is subtracted twice if copies of it are assigned on both sides of a queue. The margin
+            // is for requests that a crash repeats.
             let is_known = !has_reassigned || totals.items <= received.items + received.items / 50;
             CostRow {
                 tenant: tenant.to_owned(),

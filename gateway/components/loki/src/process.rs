@@ -396,6 +396,8 @@ impl graph::Component for Component {
             Some(budget) => TenantAssigner::new(&ctx, budget.clone()),
             None => TenantAssigner::new(&ctx, Arc::new(kept)),
         };
+        let assigns_tenants = constant_tenants::assigns_tenants(&arguments.stages);
+        ctx.input().set_assigns_tenants(assigns_tenants);
         Ok(Self {
             stages: ConfiguredStages {
                 pipeline,

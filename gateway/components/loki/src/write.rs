@@ -92,6 +92,8 @@ impl graph::Component for Component {
             });
         }
 
+        let assigns_tenants = endpoints.iter().all(|it| !it.tenant.is_none());
+        ctx.input().set_assigns_tenants(assigns_tenants);
         Ok(Self {
             ctx,
             drain_timeout: arguments.drain_timeout(),

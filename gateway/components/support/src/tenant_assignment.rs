@@ -1,12 +1,11 @@
 //! Applies the tenancy policy to the tenants that a processor assigns to received data.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use engine::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, LokiEntry, LokiPayload, LokiStream, Payload,
-        ReceivedData, Refusal, Signal, SignalUsage, StagedWrites, TENANT_LABEL, Tenant,
-        TenantSource,
+        Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload,
+        ReceivedData, Refusal, Signal, StagedWrites, TENANT_LABEL, Tenant, TenantSource,
     },
     graph::ComponentContext,
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
@@ -84,7 +83,7 @@ impl TenantAssigner {
 
     /// Forwards streams whose labels name their tenants as one batch.
     async fn forward_labelled(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
-        let parts = measure_streams(batch.payload.loki()?, &batch.context.tenant);
+        let parts = ReceivedData::of_streams(batch.payload.loki()?, &batch.context.tenant);
         let mut staged = self.outputs.consume(batch).await?;
         staged.assign(Signal::Logs, parts);
         Ok(staged)
@@ -176,23 +175,6 @@ impl TenantAssigner {
         );
         staged
     }
-}
-
-/// Measures streams by the tenants in their labels. Those without one are last, because an exporter
-/// may assign them to yet another tenant.
-fn measure_streams(loki: &LokiPayload, fallback: &Tenant) -> Vec<(Tenant, ReceivedData)> {
-    let mut named: BTreeMap<Option<&str>, SignalUsage> = BTreeMap::new();
-    for stream in loki.streams() {
-        *named.entry(stream.labels.get(TENANT_LABEL)).or_default() += SignalUsage {
-            bytes: stream.entries.iter().map(LokiEntry::size).sum(),
-            items: stream.entries.len() as u64,
-        };
-    }
-    let parts = named.into_iter().rev().map(|(name, usage)| {
-        let tenant = name.map_or_else(|| fallback.clone(), Tenant::sanitize);
-        (tenant, usage.into())
-    });
-    parts.collect()
 }
 
 fn is_untrusted(stream: &LokiStream) -> bool {

@@ -38,6 +38,7 @@ impl<A: SplitterArguments> Component for TenantSplitter<A> {
     type Exports = A::Exports;
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        ctx.input().set_assigns_tenants(true);
         Ok(Self {
             key: arguments.tenant_key().to_owned(),
             input: ctx.input(),

@@ -1,11 +1,11 @@
 //! The tenants that a pipeline has assigned to the data of a batch.
 //!
 //! Assignments travel back to the source in the effects of a batch, so that they are counted once,
-//! in the commit that stores it.
+//! in the commit that stores it. An item counts once for each tenant that a copy of it has.
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::{Signal, SignalUsage, Tenant};
+use super::{LokiEntry, LokiPayload, Signal, SignalUsage, TENANT_LABEL, Tenant};
 
 /// Part of a batch, in the units of the cost report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +23,23 @@ impl From<SignalUsage> for ReceivedData {
 }
 
 impl ReceivedData {
+    /// Measures streams by the tenants in their labels. Those without one are last, because an
+    /// exporter may assign them to yet another tenant.
+    pub fn of_streams(loki: &LokiPayload, fallback: &Tenant) -> Vec<(Tenant, Self)> {
+        let mut named: BTreeMap<Option<&str>, SignalUsage> = BTreeMap::new();
+        for stream in loki.streams() {
+            *named.entry(stream.labels.get(TENANT_LABEL)).or_default() += SignalUsage {
+                bytes: stream.entries.iter().map(LokiEntry::size).sum(),
+                items: stream.entries.len() as u64,
+            };
+        }
+        let parts = named.into_iter().rev().map(|(name, usage)| {
+            let tenant = name.map_or_else(|| fallback.clone(), Tenant::sanitize);
+            (tenant, usage.into())
+        });
+        parts.collect()
+    }
+
     pub(crate) fn has_series(&self) -> bool {
         !self.series.is_empty()
     }
@@ -70,8 +87,27 @@ impl TenantAssignments {
     }
 
     /// Adds the assignments of a copy of the same items, which count once for each tenant.
-    pub fn add_copy(&mut self, other: Self) {
+    pub fn add_copy(&mut self, mut other: Self) {
+        // The sizes of all tenants are later scaled together, and one copy may have been edited.
+        if other.total.usage.items == self.total.usage.items {
+            other.resize(self.total.usage.bytes);
+        }
         self.combine(other, ReceivedData::keep_larger);
+    }
+
+    /// Adds the assignments of copies that each have only some of the same `items`. Their overlap
+    /// is unknown. They add up if they can be distinct, except for a tenant that is counted already.
+    pub fn add_partial_copies(&mut self, copies: Vec<Self>, items: u64) {
+        let (mut sum, mut largest) = (Self::default(), Self::default());
+        for copy in copies {
+            sum.add(copy.clone());
+            largest.combine(copy, ReceivedData::keep_larger);
+        }
+        if sum.total.usage.items <= items {
+            sum.tenants.retain(|it, _| !self.tenants.contains_key(it));
+            largest.combine(sum, ReceivedData::keep_larger);
+        }
+        self.combine(largest, ReceivedData::keep_larger);
     }
 
     fn combine(&mut self, other: Self, combine: fn(&mut ReceivedData, ReceivedData)) {
@@ -100,6 +136,8 @@ impl TenantAssignments {
         let whole = SignalUsage::share(whole.bytes, whole.items, accepted);
         let mut rest = whole.saturating_sub(self.total.usage);
         if rest.items == 0 {
+            // A conversion can add items, which the previous tenant never had.
+            self.total.usage.items = accepted;
             return self.resize(whole.bytes);
         }
 
@@ -192,6 +230,30 @@ mod tests {
         assignments.add_copy(assign(&[("a", 0..30)]));
         assignments.add(assign(&[("a", 30..50)]));
         assert_eq!(count(assignments), "a=50/50 source=50/50");
+    }
+
+    #[test]
+    fn partial_copies_add_up_only_if_they_can_be_distinct() {
+        let merge = |rest: &[(&str, Range<u64>)], copies: [Range<u64>; 2]| {
+            let mut assignments = assign(rest);
+            let copies = copies.map(|series| assign(&[("a", series)]));
+            assignments.add_partial_copies(copies.into(), 100);
+            count(assignments)
+        };
+        assert_eq!(merge(&[], [0..30, 30..50]), "a=50/50 source=50/50");
+        assert_eq!(merge(&[], [0..80, 0..70]), "a=80/80 source=20/20");
+        let rest = [("a", 0..40), ("b", 40..100)];
+        assert_eq!(merge(&rest, [0..40, 0..30]), "a=40/40 b=60/60");
+    }
+
+    #[test]
+    fn edited_copy_does_not_change_the_size_of_another() {
+        let (tenant, mut data) = part("a", 0..100);
+        data.usage.bytes *= 3;
+        let mut assignments = assign(&[("source", 0..100)]);
+        let edited = TenantAssignments::of_parts(Signal::Metrics, vec![(tenant, data)]);
+        assignments.add_copy(edited);
+        assert_eq!(count(assignments), "a=100/100 source=100/100");
     }
 
     #[test]

@@ -121,6 +121,20 @@ impl StagedWrites {
         assignments.complete(signal, parts, self.rejected);
     }
 
+    /// Whether `batch`, from which these writes result, is queued for a destination with its own
+    /// tenant, and without drops or assignments.
+    pub(crate) fn queues_unassigned(&self, batch: &Batch) -> bool {
+        let is_own =
+            |key: QueueKey| key.signal == batch.signal() && key.tenant == batch.context.tenant;
+        let mut queues = self.appends.iter().map(|(queue, _)| queue.name());
+        self.effects.assignments.is_empty()
+            && self.effects.drops().is_empty()
+            && queues.any(|name| {
+                self.destination(name).is_some()
+                    && QueueKey::parse(name).is_some_and(|(_, key)| is_own(key))
+            })
+    }
+
     /// Adds the writes of another branch of a fan-out, which was given the same items.
     pub fn add_copy(&mut self, mut other: Self) {
         let assignments = std::mem::take(&mut other.effects.assignments);

@@ -122,6 +122,7 @@ impl QueueSender {
         for header in &settings.context_keys {
             ctx.declare_header(Some(header));
         }
+        ctx.input().mark_destination();
         let destination = LoopGuard::wrap(destination, &ctx);
         let name: QueueName = name.into();
         let account = destination.address().account();

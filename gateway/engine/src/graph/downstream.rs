@@ -1,11 +1,14 @@
 //! Finds the components that an output's data reaches. A reload can change them without restarting
 //! the source, so results must not be cached.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 use super::{ComponentContext, ComponentPort, upstream::live_links};
 use crate::{
-    batch::{Consumer, MetricUnit},
+    batch::{Consumer, MetricUnit, Signal},
     services::Services,
 };
 
@@ -37,6 +40,23 @@ impl ComponentPort {
             && reachable_ports(outputs_of(self), outputs_of)
                 .iter()
                 .any(|port| port.span_counter.is_some())
+    }
+
+    /// Whether this input leads to a destination through no component that assigns tenants.
+    pub(super) fn sends_unassigned(&self, signal: Signal) -> bool {
+        let assigns = |port: &Self| port.assigns_tenants.load(Ordering::Relaxed);
+        let sends = |port: &Self| port.is_destination.load(Ordering::Relaxed) && !assigns(port);
+        let outputs_of = |port: &Self| {
+            if assigns(port) {
+                Vec::new()
+            } else {
+                live_links(port.outputs_for(signal))
+            }
+        };
+        sends(self)
+            || reachable_ports(outputs_of(self), outputs_of)
+                .iter()
+                .any(|port| sends(port))
     }
 }
 

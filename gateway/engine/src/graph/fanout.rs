@@ -67,11 +67,10 @@ impl Fanout {
         for port in self.ports.iter() {
             port.upstream.add_output(&origin);
         }
-        if signal.is_none_or(|signal| signal == Signal::Metrics) {
-            push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
-        }
-        if signal.is_none_or(|signal| signal == Signal::Traces) {
-            push_link(&ctx.port.span_outputs, Arc::downgrade(&self.ports));
+        for carried in Signal::ALL {
+            if signal.is_none_or(|signal| signal == carried) {
+                push_link(ctx.port.outputs_for(carried), Arc::downgrade(&self.ports));
+            }
         }
         ctx.port.headers.add_output(&self.ports);
         self.origin = Some(origin);
@@ -81,6 +80,13 @@ impl Fanout {
     /// The components that metrics from this output can reach now.
     pub fn metric_consumers(&self) -> MetricConsumers {
         MetricConsumers::find(vec![self.ports.clone()])
+    }
+
+    /// Whether the items of `batch` that `staged` does not assign belong to their current tenant,
+    /// even if another copy assigns them.
+    pub fn keeps_tenant(&self, batch: &Batch, staged: &StagedWrites) -> bool {
+        let mut ports = self.ports.iter();
+        ports.any(|port| keeps_tenant(port, batch, staged))
     }
 
     /// Whether there are no consumers.
@@ -132,12 +138,52 @@ impl Consumer for Fanout {
             [only] => only.consume(batch),
             several => Box::pin(async move {
                 let branches = several.iter().map(|port| port.consume(batch.clone()));
-                join_all(branches)
-                    .await
+                let mut results = join_all(branches).await;
+                assign_other_copies(several, &batch, &mut results);
+                results
                     .into_iter()
                     .reduce(combine_results)
                     .unwrap_or_else(|| Ok(StagedWrites::nothing()))
             }),
+        }
+    }
+}
+
+/// See [`Fanout::keeps_tenant`]. The graph decides, because the writes of a batch that a filter has
+/// dropped do not show where it would have gone. The writes decide if a component that assigns
+/// tenants has left them unchanged.
+fn keeps_tenant(port: &ComponentPort, batch: &Batch, staged: &StagedWrites) -> bool {
+    staged.effects.assignments.total.usage.items < batch.items()
+        && (port.sends_unassigned(batch.signal()) || staged.queues_unassigned(batch))
+}
+
+/// If one branch assigns tenants, makes the current tenant explicit in the branches that keep it.
+/// It would otherwise lose the data that they are given.
+fn assign_other_copies(
+    ports: &[Arc<ComponentPort>],
+    batch: &Batch,
+    results: &mut [Result<StagedWrites, Refusal>],
+) {
+    let accepted = results.iter().flatten();
+    let mut assignments = accepted.map(|staged| &staged.effects.assignments);
+    let Some(assigned) = assignments.find(|it| !it.is_empty()) else {
+        return;
+    };
+    let keeps = |index: &usize| {
+        let result = results[*index].as_ref();
+        result.is_ok_and(|staged| keeps_tenant(&ports[*index], batch, staged))
+    };
+    let keeping = Vec::from_iter((0..ports.len()).filter(keeps));
+    if keeping.is_empty() {
+        return;
+    }
+
+    let parts = assigned.measure_original(batch);
+    for index in keeping {
+        if let Ok(staged) = &mut results[index] {
+            // The source subtracts rejected items from the tenant's accepted ones.
+            let assignments = &mut staged.effects.assignments;
+            assignments.complete(batch.signal(), parts.clone(), 0);
         }
     }
 }

@@ -69,6 +69,9 @@ pub struct ComponentPort {
     pub(super) sent_data: Option<Arc<SentDataSlot>>,
     /// Whether the component calls [`ComponentPort::record_sent`] itself.
     records_sent_data: AtomicBool,
+    /// Whether the cost report counts the data that the component sends.
+    pub(super) is_destination: AtomicBool,
+    pub(super) assigns_tenants: AtomicBool,
     pub(super) accepts_profiles: bool,
     /// Set if the component counts spans.
     pub(super) span_counter: Option<Arc<()>>,
@@ -84,6 +87,8 @@ pub struct ComponentPort {
     pub(super) downstream: Arc<OutputLinks>,
     /// The same for spans.
     pub(super) span_outputs: OutputLinks,
+    log_outputs: OutputLinks,
+    profile_outputs: OutputLinks,
     states: StateList,
 }
 
@@ -111,6 +116,8 @@ impl ComponentPort {
             has_logged_dead_end: AtomicBool::new(false),
             sent_data: None,
             records_sent_data: AtomicBool::new(false),
+            is_destination: AtomicBool::new(false),
+            assigns_tenants: AtomicBool::new(false),
             accepts_profiles: false,
             span_counter: None,
             reload_state: OnceLock::new(),
@@ -121,6 +128,8 @@ impl ComponentPort {
             headers: HeaderLinks::default(),
             downstream: Arc::default(),
             span_outputs: Mutex::default(),
+            log_outputs: Mutex::default(),
+            profile_outputs: Mutex::default(),
             states: states.clone(),
         }
     }
@@ -207,6 +216,27 @@ impl ComponentPort {
         let tenants = vec![TenantAmount::of(&batch.context.tenant, &batch.payload)];
         self.record_sent(&self.id, &batch.payload, tenants, &mut effects);
         Some(effects)
+    }
+
+    /// Declares whether the component is configured to assign tenants to its input.
+    pub fn set_assigns_tenants(&self, assigns_tenants: bool) {
+        self.assigns_tenants
+            .store(assigns_tenants, Ordering::Relaxed);
+    }
+
+    /// Records that the component delivers data to a backend.
+    pub(crate) fn mark_destination(&self) {
+        self.is_destination.store(true, Ordering::Relaxed);
+    }
+
+    /// The consumers of each output that can carry a signal.
+    pub(super) fn outputs_for(&self, signal: Signal) -> &OutputLinks {
+        match signal {
+            Signal::Logs => &self.log_outputs,
+            Signal::Metrics => &self.downstream,
+            Signal::Profiles => &self.profile_outputs,
+            Signal::Traces => &self.span_outputs,
+        }
     }
 
     /// Records that the component has an output.

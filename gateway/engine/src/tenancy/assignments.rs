@@ -2,9 +2,29 @@
 //! for which it is sent.
 
 use super::{TenantRegistry, series_keys, usage_counters::UsageTotal};
-use crate::batch::{Payload, ReceivedData, Signal, SignalUsage, Tenant, TenantAssignments};
+use crate::batch::{Batch, Payload, ReceivedData, Signal, SignalUsage, Tenant, TenantAssignments};
 
 impl TenantAssignments {
+    /// Measures the batch from which these assignments result, by the tenants that it had before.
+    pub(crate) fn measure_original(&self, batch: &Batch) -> Vec<(Tenant, ReceivedData)> {
+        let (payload, tenant) = (&batch.payload, &batch.context.tenant);
+        if let Payload::Loki(loki) = payload {
+            return ReceivedData::of_streams(loki, tenant);
+        }
+
+        let usage = SignalUsage {
+            bytes: payload.uncompressed_bytes(),
+            items: payload.items(),
+        };
+        // Hashing is the expensive part, and has often been done for the whole batch.
+        let series = if self.total.has_series() && self.total.usage.items != usage.items {
+            series_keys::sketch_hashes(payload)
+        } else {
+            self.total.series.clone()
+        };
+        vec![(tenant.clone(), ReceivedData { usage, series })]
+    }
+
     /// The totals that grow because the data no longer belongs to `previous`.
     fn changes<'a>(
         &'a self,

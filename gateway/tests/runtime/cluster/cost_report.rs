@@ -539,7 +539,7 @@ async fn received_data_counts_for_its_assigned_tenant() {
         let rows = [
             (",metrics,prometheus.remote_write.all,6*,6*,*,*", "6,6"),
             (",metrics,prometheus.remote_write.reduced,6*,6*,*,*", "6,6"),
-            (",traces,otelcol.exporter.otlphttp.copy,,1,,*", ","),
+            (",traces,otelcol.exporter.otlphttp.copy,1,1,*,*", ","),
             ("fallback,logs,loki.write.out,1,1,5,5", ","),
             ("otel,metrics,otelcol.exporter.otlphttp.out,1,1,*,*", "1,1"),
             ("otel,traces,otelcol.exporter.otlphttp.out,1,1,*,*", ","),
@@ -570,4 +570,170 @@ async fn received_data_counts_for_its_assigned_tenant() {
         }
         assert!(!metrics.contains(r#"corten_tenant_accepted_items_total{tenant="web""#));
     }
+}
+
+/// Sends logs to `OUTPUTS`. The filter keeps the records with the body `error`.
+const COPYING_CONFIGURATION: &str = r#"
+otelcol.receiver.otlp "in" {
+	http {
+		endpoint = "127.0.0.1:" + sys.env("OTLP_PORT")
+	}
+
+	output {
+		logs = [OUTPUTS]
+	}
+}
+
+otelcol.connector.routing "assigned" {
+	route {
+		condition = "true"
+		action    = "copy"
+
+		output {
+			logs = [otelcol.processor.tenant.copy.input]
+		}
+	}
+
+	output {
+		logs = [otelcol.processor.tenant.out.input]
+	}
+}
+
+otelcol.connector.routing "errors" {
+	route {
+		context   = "log"
+		condition = "body == \"error\""
+		action    = "copy"
+
+		output {
+			logs = [otelcol.processor.tenant.copy.input]
+		}
+	}
+
+	output {
+		logs = [otelcol.exporter.otlphttp.out.input]
+	}
+}
+
+otelcol.processor.filter "unassigned" {
+	logs {
+		log_record = ["body != \"error\""]
+	}
+
+	output {
+		logs = [otelcol.exporter.otlphttp.copy.input]
+	}
+}
+
+otelcol.processor.filter "assigned" {
+	logs {
+		log_record = ["body != \"error\""]
+	}
+
+	output {
+		logs = [otelcol.processor.tenant.copy.input]
+	}
+}
+
+otelcol.processor.tenant "copy" {
+	from_resource = "team"
+
+	output {
+		logs = [otelcol.exporter.otlphttp.copy.input]
+	}
+}
+
+otelcol.processor.tenant "out" {
+	from_resource = "team"
+
+	output {
+		logs = [otelcol.exporter.otlphttp.out.input]
+	}
+}
+
+otelcol.exporter.otlphttp "copy" {
+	client {
+		endpoint = "http://" + sys.env("BACKEND")
+	}
+}
+
+otelcol.exporter.otlphttp "out" {
+	client {
+		endpoint = "http://" + sys.env("BACKEND")
+		headers  = {"X-Scope-OrgID" = "fixed"}
+	}
+}
+
+otelcol.exporter.debug "out" { }
+"#;
+
+/// Sends four records of the team `shop`, of which one is an error, and one without a team. The
+/// filters drop all of the second request.
+async fn assert_copies(outputs: &[&str], rows: &[&str]) {
+    let outputs = Vec::from_iter(outputs.iter().map(|id| format!("otelcol.{id}.input")));
+    let configuration = COPYING_CONFIGURATION.replace("OUTPUTS", &outputs.join(", "));
+    let (_cluster, node, ports) = start_accepting(&configuration).await;
+
+    let logs = |attributes: &Value, bodies: &[&str]| {
+        let records = bodies.iter().map(|it| json!({"body": {"stringValue": it}}));
+        let scopes = json!([{"logRecords": Vec::from_iter(records)}]);
+        json!({"resource": {"attributes": attributes}, "scopeLogs": scopes})
+    };
+    let shop = json!([{"key": "team", "value": {"stringValue": "shop"}}]);
+    for resources in [
+        json!([logs(&shop, &["error", "a"]), logs(&json!([]), &["b"])]),
+        json!([logs(&shop, &["c", "d"])]),
+    ] {
+        post_json(ports[2], "/v1/logs", json!({"resourceLogs": resources})).await;
+    }
+    until_rows(&node, rows).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_a_route_count_once_for_each_tenant() {
+    let rows = [
+        ",logs,otelcol.exporter.otlphttp.copy,1,1",
+        ",logs,otelcol.exporter.otlphttp.out,1,1",
+        "shop,logs,otelcol.exporter.otlphttp.copy,4,4",
+        "shop,logs,otelcol.exporter.otlphttp.out,4,4",
+    ];
+    assert_copies(&["connector.routing.assigned"], &rows).await;
+
+    let rows = [
+        ",logs,otelcol.exporter.otlphttp.out,5,5",
+        "shop,logs,otelcol.exporter.otlphttp.copy,1,1",
+    ];
+    assert_copies(&["connector.routing.errors"], &rows).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filtered_copy_without_an_assignment_is_compared_with_its_input() {
+    let rows = [
+        ",logs,otelcol.exporter.otlphttp.copy,5,1",
+        ",logs,otelcol.exporter.otlphttp.out,5,1",
+        "shop,logs,otelcol.exporter.otlphttp.out,4,4",
+    ];
+    let outputs = ["processor.tenant.out", "processor.filter.unassigned"];
+    assert_copies(&outputs, &rows).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_that_are_assigned_later_or_never_sent_do_not_keep_the_tenant() {
+    let rows = [
+        ",logs,otelcol.exporter.otlphttp.out,1,1",
+        "shop,logs,otelcol.exporter.otlphttp.copy,4,1",
+        "shop,logs,otelcol.exporter.otlphttp.out,4,4",
+    ];
+    let outputs = [
+        "processor.tenant.out",
+        "processor.filter.assigned",
+        "exporter.debug.out",
+    ];
+    assert_copies(&outputs, &rows).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fixed_tenant_header_changes_neither_side_of_the_report() {
+    let rows = [",logs,otelcol.exporter.otlphttp.out,5,5"];
+    assert_copies(&["exporter.otlphttp.out"], &rows).await;
 }

@@ -25,6 +25,16 @@ pub(super) fn find_constant_tenants(stages: &[StageBlock]) -> Vec<Tenant> {
     tenants
 }
 
+/// Whether the purpose of a stage is to set the tenant.
+pub(super) fn assigns_tenants(stages: &[StageBlock]) -> bool {
+    stages.iter().any(|stage| match stage {
+        StageBlock::Match(stage) => assigns_tenants(&stage.stages),
+        StageBlock::StaticLabels(stage) => stage.constant_tenant().is_some(),
+        StageBlock::Tenant(_) => true,
+        _ => false,
+    })
+}
+
 /// A last stage that marks the lines whose data names one of those tenants.
 pub(super) struct UntrustedTenantMarker(pub(super) Arc<[Tenant]>);
 

@@ -28,13 +28,13 @@
 
 mod route;
 
-use std::sync::Arc;
+use std::{mem::take, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, MetricUnit, OtlpPayload, Refusal, Signal, StagedWrites,
-        offload,
+        TenantAssignments, offload,
     },
     graph::{self, ComponentContext, ComponentError},
 };
@@ -141,8 +141,18 @@ impl Consumer for Component {
             let mut rejected = 0;
             // A copy of some items must not allow a full queue to miss all of them.
             let is_split = parts.len() > 1;
-            for (output, part) in parts {
-                let mut writes = output.consume(part).await?;
+            let has_copies = parts.iter().any(|part| part.action == RouteAction::Copy);
+            let originals = has_copies.then(|| parts.clone());
+            let mut results = Vec::with_capacity(parts.len());
+            for RoutedPart { output, batch, .. } in parts {
+                results.push(output.consume(batch).await?);
+            }
+            if let Some(parts) = originals
+                && results.iter().any(|it| !it.effects.assignments.is_empty())
+            {
+                staged.effects.assignments = self.table.take_assignments(&parts, &mut results);
+            }
+            for mut writes in results {
                 if is_split {
                     writes.mark_as_subset();
                 }
@@ -153,6 +163,14 @@ impl Consumer for Component {
             Ok(staged)
         })
     }
+}
+
+/// The items of a batch for one output.
+#[derive(Clone)]
+struct RoutedPart {
+    output: SignalRouter,
+    action: RouteAction,
+    batch: Batch,
 }
 
 #[derive(Debug)]
@@ -166,7 +184,7 @@ struct RoutingTable {
 
 impl RoutingTable {
     /// Returns the non-empty parts of a batch with their outputs.
-    fn split(&self, mut rest: Batch) -> Result<Vec<(SignalRouter, Batch)>, Refusal> {
+    fn split(&self, mut rest: Batch) -> Result<Vec<RoutedPart>, Refusal> {
         let client = client_info(&rest.context);
         let mut report = |text: &str, error: &EvalError| {
             report_failures(&self.failures, self.ctx.id(), text, error)
@@ -194,18 +212,61 @@ impl RoutingTable {
                     (self.part_of(&rest, matching)?, Some(others))
                 }
             };
-            parts.push((route.output.clone(), matching));
+            parts.push(RoutedPart {
+                output: route.output.clone(),
+                action: route.action,
+                batch: matching,
+            });
             if route.action == RouteAction::Move {
                 let Some(others) = others else {
-                    parts.retain(|(_, part)| part.items() > 0);
+                    parts.retain(|part| part.batch.items() > 0);
                     return Ok(parts);
                 };
                 rest = self.part_of(&rest, others)?;
             }
         }
-        parts.push((self.default.clone(), rest));
-        parts.retain(|(_, part)| part.items() > 0);
+        parts.push(RoutedPart {
+            output: self.default.clone(),
+            action: RouteAction::Move,
+            batch: rest,
+        });
+        parts.retain(|part| part.batch.items() > 0);
         Ok(parts)
+    }
+
+    /// Moves the tenant assignments out of the `results` of `parts`, and counts copies once. It
+    /// starts at the end, because the items of a copy are also in the parts that are moved after it.
+    fn take_assignments(
+        &self,
+        parts: &[RoutedPart],
+        results: &mut [StagedWrites],
+    ) -> TenantAssignments {
+        let mut merged = TenantAssignments::default();
+        let mut partial_copies = Vec::new();
+        let mut moved_items = 0;
+        for (part, writes) in parts.iter().zip(results).rev() {
+            let (batch, signal) = (&part.batch, part.batch.signal());
+            let keeps_tenant = part.output.for_signal(signal).keeps_tenant(batch, writes);
+            let mut assignments = take(&mut writes.effects.assignments);
+            if keeps_tenant {
+                let data = self.ctx.services().tenants().measure(&batch.payload);
+                assignments.complete(signal, vec![(batch.context.tenant.clone(), data)], 0);
+            }
+
+            match part.action {
+                RouteAction::Copy if batch.items() < moved_items => {
+                    partial_copies.push(assignments);
+                }
+                RouteAction::Copy => merged.add_copy(assignments),
+                RouteAction::Move => {
+                    merged.add_partial_copies(take(&mut partial_copies), moved_items);
+                    merged.add(assignments);
+                    moved_items += batch.items();
+                }
+            }
+        }
+        merged.add_partial_copies(partial_copies, moved_items);
+        merged
     }
 
     /// Returns a batch for some items of `whole`. With all of them, it keeps the original encoding.
