@@ -1,8 +1,11 @@
 //! Estimates how many series `prometheus.aggregate` would save, and proposes its rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use aggregate::Aggregation;
+use aggregate::{Aggregation, RuleSet};
 use protos::prometheus::{Labels, NAME, SeriesView};
 use query_needs::{
     AggregationChange, QuerySet, SeriesChange, ValueSet, format_aggregation_rule, format_warnings,
@@ -66,6 +69,16 @@ const NON_ADDITIVE_WORDS: [&str; 21] = [
 /// The most labels that are considered for one metric.
 const CANDIDATES_MAX: usize = 16;
 
+/// The most tenants that are named for one metric.
+const TENANTS_MAX: usize = 16;
+
+/// Stands for the tenants that are not named. Only a rule for all tenants covers it.
+const ANY_TENANT: &str = "*";
+
+/// Precedes the proposal for a metric that has a rule for some tenants.
+const SCOPED_RULE_COMMENT: &str = "// Add this after the rule that some tenants already have. The \
+                                   estimate can include their series.\n";
+
 /// The most rules in the proposal for a label.
 const RULES_MAX: usize = 5;
 
@@ -77,6 +90,9 @@ const SAVING_DIVISOR: usize = 4;
 pub struct LabelSavings {
     is_native_histogram: bool,
     candidates: BTreeMap<String, LabelRemoval>,
+    /// The tenants of the sampled series. Empty if they are unknown.
+    #[serde(default)]
+    tenants: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -165,7 +181,25 @@ impl LabelSavings {
         }
     }
 
+    /// Records the tenant of the observed series.
+    pub(super) fn attribute_to(&mut self, tenant: &str) {
+        if !self.candidates.is_empty() {
+            self.add_tenant(tenant);
+        }
+    }
+
+    fn add_tenant(&mut self, tenant: &str) {
+        if !self.tenants.contains(tenant) {
+            let is_named = self.tenants.len() < TENANTS_MAX;
+            let name = if is_named { tenant } else { ANY_TENANT };
+            self.tenants.insert(name.to_owned());
+        }
+    }
+
     pub(super) fn merge(&mut self, other: &Self) {
+        for tenant in &other.tenants {
+            self.add_tenant(tenant);
+        }
         self.is_native_histogram |= other.is_native_histogram;
         for (candidate, added) in &other.candidates {
             self.update_removal(candidate, |removal| {
@@ -220,6 +254,8 @@ pub struct FamilySavings<'q> {
     queries: Option<&'q QuerySet>,
     families: BTreeMap<String, LabelSavings>,
     classic_histograms: BTreeSet<String>,
+    /// The families that a running rule consumes for only some of their tenants.
+    partly_consumed: BTreeSet<String>,
 }
 
 impl<'q> FamilySavings<'q> {
@@ -244,17 +280,30 @@ impl<'q> FamilySavings<'q> {
         savings
     }
 
-    /// Proposes only rules that the `queries` allow, and none for a metric that `has_rule`.
+    /// Proposes only rules that the `queries` allow, and none for a metric that the `running` rules
+    /// consume for all of its tenants.
     #[must_use]
-    pub fn restricted(
-        mut self,
-        queries: Option<&'q QuerySet>,
-        has_rule: impl Fn(&str) -> bool,
-    ) -> Self {
-        let mut taken = Vec::from_iter(self.families.keys().cloned());
-        taken.retain(|family| self.names_of(family).iter().any(|name| has_rule(name)));
-        for family in taken {
-            self.families.remove(&family);
+    pub fn restricted(mut self, queries: Option<&'q QuerySet>, running: &[Arc<RuleSet>]) -> Self {
+        for family in Vec::from_iter(self.families.keys().cloned()) {
+            let names = self.names_of(&family);
+            let has_rule = |consumes: &dyn Fn(&RuleSet, &str) -> bool| {
+                let mut sets = running.iter();
+                sets.any(|rules| names.iter().any(|name| consumes(rules, name)))
+            };
+            if !has_rule(&RuleSet::consumes_metric) {
+                continue;
+            }
+
+            let is_covered =
+                |tenant: &str| has_rule(&|it, name| it.consumes_metric_of(name, tenant));
+            let tenants = &self.families[&family].tenants;
+            if is_covered(ANY_TENANT)
+                || !tenants.is_empty() && tenants.iter().all(|tenant| is_covered(tenant))
+            {
+                self.families.remove(&family);
+            } else {
+                self.partly_consumed.insert(family);
+            }
         }
         Self { queries, ..self }
     }
@@ -353,7 +402,7 @@ impl<'q> FamilySavings<'q> {
             &[Sum, Min, Max, Counter]
         };
 
-        let (aggregation, comment) = match self.queries {
+        let (aggregation, mut comment) = match self.queries {
             Some(queries) => {
                 let metrics = ValueSet::of(&names);
                 let aggregation = queries.find_aggregation(&metrics, candidates, &labels)?;
@@ -367,6 +416,9 @@ impl<'q> FamilySavings<'q> {
             ),
             None => (candidates[0], String::new()),
         };
+        if self.partly_consumed.contains(family) {
+            comment.insert_str(0, SCOPED_RULE_COMMENT);
+        }
         Some(comment + &format_aggregation_rule(&names, aggregation, &labels, &[]))
     }
 }

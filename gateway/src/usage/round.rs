@@ -82,6 +82,8 @@ struct SampledBatch {
     priority: f64,
     bytes: f64,
     payload: Payload,
+    /// Only Loki streams have several tenants, and no aggregation is proposed for them.
+    tenant: Option<Tenant>,
 }
 
 /// The samples that a batch is chosen for.
@@ -140,6 +142,7 @@ impl ObservedBatch {
                 priority,
                 bytes: bytes.max(1) as f64,
                 payload: retained_copy(batch.payload, bytes),
+                tenant: batch.tenants.first().map(|amount| amount.tenant.clone()),
             }),
             tenants: batch.tenants,
         }
@@ -288,7 +291,10 @@ impl DestinationRound {
         let mut sampled = GroupSums::new();
         for batch in &self.sample {
             let weight = (self.threshold / batch.bytes).max(1.0);
-            for (key, sum) in breakdown::measure_batch(&batch.payload) {
+            for (key, mut sum) in breakdown::measure_batch(&batch.payload) {
+                if let Some(tenant) = &batch.tenant {
+                    sum.savings.attribute_to(tenant.as_str());
+                }
                 sampled.entry(key).or_default().add(&sum, weight);
             }
         }

@@ -163,3 +163,15 @@ async fn tenants_and_destinations_count_exactly_the_committed_batches() {
     }
     assert!(destinations().is_empty(), "usage expires after an hour");
 }
+
+#[tokio::test]
+async fn savings_name_the_tenants_of_a_metric() {
+    let usage = Arc::default();
+    for (tenant, job) in [("shop", "api"), ("web", "api"), ("other", "db")] {
+        stage(&usage, BACKEND, tenant, &scrape(job, 20)).apply();
+    }
+    usage.finish_round().await;
+    let savings = group(&usage, BACKEND, UsageDimension::Metric, "api_total").savings;
+    let tenants = &serde_json::to_value(savings).unwrap()["tenants"];
+    assert_eq!(*tenants, serde_json::json!(["shop", "web"]));
+}

@@ -211,7 +211,7 @@ impl Rule {
         id
     }
 
-    fn covers_tenant(&self, tenant: &str) -> bool {
+    pub(crate) fn covers_tenant(&self, tenant: &str) -> bool {
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => tenant.starts_with(prefix),
             None => tenant == pattern,

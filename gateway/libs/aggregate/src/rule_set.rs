@@ -101,9 +101,15 @@ impl RuleSet {
         &self.ids
     }
 
-    /// Whether a rule that selects by name consumes series of this metric.
+    /// Whether a rule that selects by name consumes series of this metric, for any tenant.
     pub fn consumes_metric(&self, name: &str) -> bool {
         self.rules.iter().any(|rule| rule.consumes_metric(name))
+    }
+
+    /// Like [`RuleSet::consumes_metric`], for one tenant. The tenant `*` stands for all.
+    pub fn consumes_metric_of(&self, name: &str, tenant: &str) -> bool {
+        let mut rules = self.rules.iter();
+        rules.any(|rule| rule.covers_tenant(tenant) && rule.consumes_metric(name))
     }
 
     /// The position of the rule that has produced an entry.

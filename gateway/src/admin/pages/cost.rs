@@ -364,13 +364,7 @@ fn merge_costs(
     let bytes: f64 = nodes.iter().map(|node| node.bytes).sum();
     let metrics = tables.get(&TableKind::Metrics).into_iter().flatten();
     let savings = FamilySavings::new(metrics.map(|(key, sum)| (key.name.as_str(), &sum.savings)));
-    let has_rule = |name: &str| {
-        limits
-            .running_rules
-            .iter()
-            .any(|it| it.consumes_metric(name))
-    };
-    let savings = savings.restricted(limits.queries, has_rule);
+    let savings = savings.restricted(limits.queries, &limits.running_rules);
     // A later page shows only its table and the totals.
     let later = later_page(&selection);
     if let Some((title, _)) = &later {

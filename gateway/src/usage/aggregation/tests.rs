@@ -1,3 +1,4 @@
+use aggregate::{Grouping, LabelMatcher, Rule};
 use protos::prometheus::{LabelSet, SeriesWriter};
 use syntax::SourceFile;
 
@@ -11,6 +12,10 @@ use crate::{
 
 /// Measures metrics that have ten pods with two routes each.
 fn measure_metrics(names: &[&str]) -> FamilySavings<'static> {
+    measure_tenants(names, &[])
+}
+
+fn measure_tenants(names: &[&str], tenants: &[&str]) -> FamilySavings<'static> {
     let mut writer = SeriesWriter::new();
     for name in names {
         for series in 0..20 {
@@ -31,8 +36,25 @@ fn measure_metrics(names: &[&str]) -> FamilySavings<'static> {
 
     let (body, written) = writer.take();
     let payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
-    let totals = measure_batch(&payload);
+    let mut totals = measure_batch(&payload);
+    for sum in totals.values_mut() {
+        for tenant in tenants {
+            sum.savings.attribute_to(tenant);
+        }
+    }
     FamilySavings::new(totals.iter().map(|(key, sum)| (&*key.name, &sum.savings)))
+}
+
+fn running_rule(name: &str, tenants: &[&str]) -> [Arc<RuleSet>; 1] {
+    let rule = Rule {
+        matchers: vec![LabelMatcher::equal(NAME, name)],
+        tenants: tenants.iter().map(|&tenant| tenant.to_owned()).collect(),
+        aggregation: Aggregation::Counter,
+        grouping: Grouping::Without(vec!["pod".to_owned()]),
+        keep_input: false,
+        suffix: String::new(),
+    };
+    [Arc::new(RuleSet::new(vec![rule], String::new()).unwrap())]
 }
 
 #[test]
@@ -110,11 +132,29 @@ fn proposals_spare_the_queries_and_the_metrics_that_have_a_rule() {
         "latency_sum",
         "latency_count",
     ]);
-    let savings = savings.restricted(Some(&queries), |name| name == "latency_sum");
+    let savings = savings.restricted(Some(&queries), &running_rule("latency_sum", &[]));
 
     let rule = |name| savings.propose_for_metric(name).map(|it| it.rules);
     assert!(rule("a_total").unwrap().contains(r#"without = ["route"]"#));
     assert!(rule("depth").unwrap().contains(r#"function = "max""#));
     assert_eq!([rule("b_total"), rule("latency_count")], [None, None]);
     assert_eq!(savings.propose_for_label("pod").unwrap().inputs, 20);
+}
+
+#[test]
+fn rule_for_some_tenants_leaves_the_proposal_for_the_others() {
+    let propose = |senders: &[&str], covered: &[&str]| {
+        let savings = measure_tenants(&["a_total"], senders);
+        let savings = savings.restricted(None, &running_rule("a_total", covered));
+        savings.propose_for_metric("a_total").map(|it| it.rules)
+    };
+    let rule = propose(&["shop", "web"], &["shop"]).unwrap();
+    assert!(rule.starts_with(SCOPED_RULE_COMMENT), "{rule}");
+    assert_eq!(propose(&["shop", "web"], &[]), None);
+    assert_eq!(propose(&["shop", "shop-eu"], &["shop*"]), None);
+
+    let mut senders = Vec::from_iter((0..TENANTS_MAX).map(|number| format!("shop{number}")));
+    senders.push("web".to_owned());
+    let senders = Vec::from_iter(senders.iter().map(String::as_str));
+    assert!(propose(&senders, &["shop*"]).is_some());
 }
