@@ -103,11 +103,11 @@ impl Lexer<'_> {
     }
 
     fn skip_whitespace(&mut self) {
-        while let Some(ch) = self.peek() {
-            match ch {
-                ' ' | '\t' | '\r' => self.offset += 1,
-                '\n' if !self.terminator_due => self.offset += 1,
-                '\n' => {
+        while let Some(byte) = self.text.as_bytes().get(self.offset) {
+            match byte {
+                b' ' | b'\t' | b'\r' => self.offset += 1,
+                b'\n' if !self.terminator_due => self.offset += 1,
+                b'\n' => {
                     self.terminator_due = false;
                     let start = self.offset;
                     self.offset += 1;
@@ -177,6 +177,10 @@ impl Lexer<'_> {
             self.error(at, end, "the file is not valid UTF-8");
         }
         let text = self.text;
+        // A search for one character is vectorised, unlike one for several.
+        if !text.contains('\0') && !text.contains(BYTE_ORDER_MARK) {
+            return;
+        }
         for (at, found) in text
             .match_indices(['\0', BYTE_ORDER_MARK])
             .filter(|(at, _)| *at > 0 || !text.starts_with(BYTE_ORDER_MARK))
@@ -209,6 +213,7 @@ impl Lexer<'_> {
 
     fn identifier(&mut self) -> TokenKind {
         let start = self.offset;
+        self.skip_bytes(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         self.take_while(is_letter_or_digit);
         match &self.text[start..self.offset] {
             "true" | "false" => TokenKind::Bool,
@@ -263,6 +268,12 @@ impl Lexer<'_> {
             self.offset += ch.len_utf8();
         }
         found
+    }
+
+    /// Skips text without decoding it. `is_skipped` must treat all bytes outside ASCII alike.
+    fn skip_bytes(&mut self, is_skipped: impl Fn(u8) -> bool) {
+        let rest = self.text.as_bytes()[self.offset..].iter();
+        self.offset += rest.take_while(|byte| is_skipped(**byte)).count();
     }
 
     fn take_while(&mut self, accepted: impl Fn(char) -> bool) -> usize {

@@ -44,6 +44,10 @@ pub(crate) fn unquote(literal: &str) -> Result<String, &'static str> {
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));
     let inner = inner.ok_or(MALFORMED)?;
+    if !inner.contains('\\') {
+        return Ok(inner.to_owned());
+    }
+
     let mut bytes = Vec::with_capacity(inner.len());
     let mut chars = inner.chars();
     while let Some(ch) = chars.next() {

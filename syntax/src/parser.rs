@@ -33,7 +33,6 @@ pub fn parse_module(source: &SourceFile) -> (File, Diagnostics) {
 }
 
 fn parse_within(source: &SourceFile, bytes_max: usize) -> (File, Diagnostics) {
-    let everything = Span::new(0, source.text().len().min(u32::MAX as usize) as u32);
     if source.text().len() > bytes_max {
         let message = format!(
             "the file is too large: {} bytes (limit: file size, {bytes_max} bytes)",
@@ -49,9 +48,18 @@ fn parse_within(source: &SourceFile, bytes_max: usize) -> (File, Diagnostics) {
     }
 
     let (lexed, diagnostics) = lexer::lex(source);
+    parse_lexed(source, lexed, diagnostics)
+}
+
+/// Parses the result of [`lexer::lex`].
+pub(crate) fn parse_lexed(
+    source: &SourceFile,
+    lexed: lexer::Lexed,
+    diagnostics: Diagnostics,
+) -> (File, Diagnostics) {
     let mut parser = Parser::new(source, lexed.tokens, diagnostics);
     let mut body = parser.body(TokenKind::End);
-    body.span = everything;
+    body.span = Span::new(0, source.text().len() as u32);
     let file = File {
         source: source.clone(),
         body,

@@ -22,7 +22,7 @@ use std::collections::HashSet;
 use crate::ast::{Body, Expr, File, Statement};
 use crate::lexer;
 use crate::parser;
-use crate::source::SourceFile;
+use crate::source::{FILE_BYTES_MAX, SourceFile};
 use crate::token::{Token, TokenKind};
 
 /// Formats a file, which must have parsed without errors.
@@ -71,18 +71,18 @@ fn render_file(file: &File, verbatim: &HashSet<u32>, mode: PositionMode) -> Stri
 /// Whether the output parses and has the same tokens and comments in the same order, ignoring
 /// commas and terminators.
 fn is_equivalent(source: &SourceFile, printed: &SourceFile) -> bool {
-    let (_, errors) = parser::parse(printed);
     let (before, _) = lexer::lex(source);
-    let (after, _) = lexer::lex(printed);
+    let (after, errors) = lexer::lex(printed);
     let comments = |lexed: &lexer::Lexed| {
         let comments = lexed.comments.iter().flat_map(|group| &group.comments);
         comments
             .map(|comment| comment.text.clone())
             .collect::<Vec<_>>()
     };
-    !errors.has_errors()
+    printed.text().len() <= FILE_BYTES_MAX
         && significant_words(source, &before.tokens).eq(significant_words(printed, &after.tokens))
         && comments(&before) == comments(&after)
+        && !parser::parse_lexed(printed, after, errors).1.has_errors()
 }
 
 fn significant_words<'a>(
@@ -110,7 +110,7 @@ fn significant_words<'a>(
 
 /// Returns the start offsets of the strings that formatting altered.
 fn altered_strings(strings: &[(u32, &str)], printed: &str) -> Vec<u32> {
-    let fragile = |(_, text): &&(u32, &str)| text.contains(['\t', '\n', '\u{b}', '\u{c}']);
+    let fragile = |(_, text): &&(u32, &str)| text.bytes().any(|byte| matches!(byte, b'\t'..=0x0c));
     if !strings.iter().any(|string| fragile(&string)) {
         return Vec::new();
     }

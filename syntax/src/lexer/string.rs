@@ -21,6 +21,7 @@ impl Lexer<'_> {
 
     pub(super) fn quoted(&mut self, start: usize, quote: char) -> TokenKind {
         loop {
+            self.skip_bytes(|byte| !matches!(byte, b'\n' | b'\\' | b'"' | b'\''));
             match self.peek() {
                 None | Some('\n') => {
                     self.error(start, self.offset, "this string is not closed on its line");

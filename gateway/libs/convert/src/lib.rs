@@ -224,6 +224,8 @@ pub fn convert_at(
         Err(error) => return failed_conversion(Some(error.line), error.message),
     };
     let (converter, body) = convert_tree(&root, exists);
+    // Formatting builds two more trees of the same size.
+    drop(root);
     finish_conversion(converter.report, &body)
 }
 
