@@ -29,6 +29,8 @@ const FILES_MAX: usize = 256;
 pub(super) struct ConfigSources {
     path: Option<PathBuf>,
     input: Mutex<Option<SourceFile>>,
+    /// The conversion that [`peek`](Self::peek) has left for the first load, with its input.
+    peeked: Mutex<Option<(SourceFile, ConversionResult)>>,
     /// The format and conversion flags, if any.
     options: Option<ConfigOptions>,
     /// How to treat the unset variables and unreadable files of a Collector configuration.
@@ -45,6 +47,7 @@ impl ConfigSources {
         Self {
             path,
             input: Mutex::default(),
+            peeked: Mutex::default(),
             options: None,
             missing_values: MissingValues::Absent,
             variables: BTreeMap::new(),
@@ -97,12 +100,14 @@ impl ConfigSources {
             return Vec::new();
         }
         match &self.path {
-            None if !merged.is_empty() => self.read().unwrap_or_default(),
-            Some(path) if path == Path::new("-") || path.is_file() || path.is_dir() => {
-                self.read().unwrap_or_default()
-            }
-            _ => Vec::new(),
+            None if !merged.is_empty() => {}
+            Some(path) if path == Path::new("-") || path.is_file() || path.is_dir() => {}
+            _ => return Vec::new(),
         }
+        let keep = |file: &SourceFile, conversion| {
+            *self.peeked.lock() = Some((file.clone(), conversion));
+        };
+        self.read_and_convert(|_, _| {}, keep).unwrap_or_default()
     }
 
     /// Returns the error with which the first load would fail to read the files. Skips pipes.
@@ -154,6 +159,15 @@ impl ConfigSources {
         &self,
         report: fn(&str, &Diagnostic),
     ) -> Result<Vec<SourceFile>, CommandError> {
+        self.read_and_convert(report, |_, _| {})
+    }
+
+    /// Passes the conversion of a single file to `keep`, with its input.
+    fn read_and_convert(
+        &self,
+        report: fn(&str, &Diagnostic),
+        keep: impl Fn(&SourceFile, ConversionResult),
+    ) -> Result<Vec<SourceFile>, CommandError> {
         let format = self
             .options
             .as_ref()
@@ -181,8 +195,14 @@ impl ConfigSources {
 
         let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
-            let conversion = super::direct_conversion::convert(format, file.text(), path, options);
-            accept_conversion(&conversion, file.name(), options, report)
+            let peeked = self.peeked.lock().take();
+            let conversion = match peeked {
+                Some((input, conversion)) if input.text() == file.text() => conversion,
+                _ => super::direct_conversion::convert(format, file.text(), path, options),
+            };
+            let converted = accept_conversion(&conversion, file.name(), options, report);
+            keep(file, conversion);
+            converted
         };
         files.iter().map(convert).collect()
     }
@@ -407,6 +427,15 @@ mod tests {
             "{}",
             files[0].text()
         );
+
+        // The first load reuses the conversion of a peek, unless the file has changed since.
+        let peeked = sources(&path);
+        assert_eq!(peeked.peek()[0].text(), files[0].text());
+        assert_eq!(peeked.read().unwrap()[0].text(), files[0].text());
+        assert!(peeked.peeked.lock().is_none());
+        peeked.peek();
+        fs::write(&path, text.replace(":9/", ":10/")).unwrap();
+        assert!(peeked.read().unwrap()[0].text().contains(":10/"));
 
         fs::write(&path, "clients: 5").unwrap();
         let error = sources(&path).read().unwrap_err().to_string();
