@@ -105,7 +105,7 @@ fn parse_literal(source: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use gocompat::regexp::compile;
+    use gocompat::regexp::whole_match;
 
     use super::*;
 
@@ -138,7 +138,7 @@ mod tests {
             let Some(pattern) = LiteralPattern::parse(&source) else {
                 continue;
             };
-            let regex = compile(&source, |inner| format!("^(?s:{inner})$")).unwrap();
+            let regex = whole_match(&source).unwrap();
             for text in &texts {
                 let expected = regex.captures(text).map(|groups| {
                     groups

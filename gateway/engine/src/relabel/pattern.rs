@@ -1,8 +1,8 @@
 //! Compiles user-supplied regular expressions in Go syntax.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
-use gocompat::regexp::{PATTERN_BYTES, compile};
+use gocompat::regexp::{PATTERN_BYTES, whole_match};
 pub use gocompat::regexp::{PatternError, search};
 use regex::Regex;
 
@@ -23,7 +23,7 @@ pub struct RelabelPattern {
 enum PatternMatcher {
     Literal(LiteralPattern),
     Regex {
-        regex: Regex,
+        regex: Arc<Regex>,
         without_groups: SearchId,
         with_groups: SearchId,
     },
@@ -72,7 +72,7 @@ impl RelabelPattern {
         let matcher = match LiteralPattern::parse(source) {
             Some(literal) => PatternMatcher::Literal(literal),
             None => PatternMatcher::Regex {
-                regex: compile(source, |pattern| format!("^(?s:{pattern})$"))?,
+                regex: whole_match(source)?,
                 without_groups: SearchId::unique(),
                 with_groups: SearchId::unique(),
             },

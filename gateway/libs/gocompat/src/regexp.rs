@@ -2,7 +2,7 @@
 
 mod cache;
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use regex::{Regex, RegexBuilder};
 use syntax::pattern::translate;
@@ -42,22 +42,40 @@ pub fn search(source: &str) -> Result<Regex, PatternError> {
             source.len()
         )));
     }
-    compile(source, |pattern| pattern)
+    compile(source, MatchExtent::Anywhere).map(Arc::unwrap_or_clone)
 }
 
-/// Compiles a Go regular expression. `within` can add anchors and flags to the translated pattern.
-pub fn compile(source: &str, within: fn(String) -> String) -> Result<Regex, PatternError> {
-    let invalid =
-        |why: String| PatternError(format!("{source:?} is not a regular expression: {why}"));
-    let translated = translate(source).map_err(|error| invalid(error.to_string()))?;
-    let build = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder
+/// Compiles a Go regular expression that must match the whole string, and whose `.` matches line
+/// breaks. Equal patterns of a configuration share the result, and so the memory for its searches.
+///
+/// # Errors
+///
+/// Fails if the pattern is invalid or too large.
+pub fn whole_match(source: &str) -> Result<Arc<Regex>, PatternError> {
+    compile(source, MatchExtent::Whole)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum MatchExtent {
+    Anywhere,
+    Whole,
+}
+
+fn compile(source: &str, extent: MatchExtent) -> Result<Arc<Regex>, PatternError> {
+    let build = || {
+        let translated = translate(source).map_err(|error| error.to_string())?;
+        let pattern = match extent {
+            MatchExtent::Anywhere => translated,
+            MatchExtent::Whole => format!("^(?s:{translated})$"),
+        };
+        RegexBuilder::new(&pattern)
             .size_limit(COMPILED_BYTES)
             .dfa_size_limit(CACHE_BYTES)
             .build()
+            .map_err(|error| explain(&error))
     };
-    cache::get_or_compile(within(translated), build).map_err(|error| invalid(explain(&error)))
+    cache::get_or_compile((extent, source.to_owned()), build)
+        .map_err(|why| PatternError(format!("{source:?} is not a regular expression: {why}")))
 }
 
 fn explain(error: &regex::Error) -> String {

@@ -7,14 +7,20 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     marker::PhantomData,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use parking_lot::Mutex;
 use regex::Regex;
 
-/// By the pattern in the syntax of the `regex` crate.
-static CACHE: Mutex<BTreeMap<String, CachedRegex>> = Mutex::new(BTreeMap::new());
+use super::MatchExtent;
+
+type PatternKey = (MatchExtent, String);
+
+static CACHE: Mutex<BTreeMap<PatternKey, CachedRegex>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
     static CURRENT_LOAD: Cell<Option<LoadId>> = const { Cell::new(None) };
@@ -28,7 +34,7 @@ struct LoadId {
 
 #[derive(Debug)]
 struct CachedRegex {
-    regex: Regex,
+    regex: Arc<Regex>,
     /// The number of the last load that has used it, of the other configurations and the main one.
     used_by: [Option<u64>; 2],
 }
@@ -67,7 +73,7 @@ impl Drop for RegexLoad {
 }
 
 impl CachedRegex {
-    fn mark_used(&mut self, load: Option<LoadId>) -> Regex {
+    fn mark_used(&mut self, load: Option<LoadId>) -> Arc<Regex> {
         if let Some(LoadId { is_main, number }) = load {
             let last = &mut self.used_by[usize::from(is_main)];
             *last = (*last).max(Some(number));
@@ -77,15 +83,15 @@ impl CachedRegex {
 }
 
 pub(super) fn get_or_compile(
-    pattern: String,
-    compile: impl FnOnce(&str) -> Result<Regex, regex::Error>,
-) -> Result<Regex, regex::Error> {
+    pattern: PatternKey,
+    compile: impl FnOnce() -> Result<Regex, String>,
+) -> Result<Arc<Regex>, String> {
     let load = CURRENT_LOAD.get();
     if let Some(cached) = CACHE.lock().get_mut(&pattern) {
         return Ok(cached.mark_used(load));
     }
 
-    let regex = compile(&pattern)?;
+    let regex = Arc::new(compile()?);
     if load.is_none() {
         return Ok(regex);
     }
@@ -106,9 +112,9 @@ mod tests {
         let _load = is_main.map(RegexLoad::begin);
         let mut compiled = Vec::new();
         for pattern in patterns {
-            let regex = get_or_compile(pattern.to_string(), |text| {
+            let regex = get_or_compile((MatchExtent::Anywhere, pattern.to_string()), || {
                 compiled.push(*pattern);
-                Regex::new(text)
+                Ok(Regex::new(pattern).unwrap())
             });
             assert_eq!(regex.unwrap().as_str(), *pattern);
         }
@@ -131,5 +137,12 @@ mod tests {
             load(None, &["kept", "added", "remote", "removed"]),
             ["removed"]
         );
+
+        // In the same test, because the cache belongs to the process.
+        let _load = RegexLoad::begin(true);
+        let whole = || super::super::whole_match("kept").unwrap();
+        assert!(Arc::ptr_eq(&whole(), &whole()));
+        assert!(!whole().is_match("unkept"));
+        assert!(super::super::search("kept").unwrap().is_match("unkept"));
     }
 }
