@@ -19,12 +19,13 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
 };
 use syntax::{Capsule, CapsuleValue, Value};
-use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
 use super::{
     QueueRevisions, SentBatch, SentDataSlot, StateList, TenantAmount, TotalFailure,
-    headers::HeaderLinks, upstream::UpstreamLinks,
+    headers::HeaderLinks,
+    tap::{Tap, TapSender},
+    upstream::UpstreamLinks,
 };
 use crate::{
     batch::{
@@ -35,13 +36,6 @@ use crate::{
     telemetry::MetricsRegistry,
     trace_tracker::TraceTracker,
 };
-
-/// How many batches a live debugging subscriber may lag before it misses some. They are outside the
-/// memory budget, so that a subscriber never blocks a request.
-const TAP_CAPACITY: usize = 16;
-
-/// A live debugging subscription.
-pub type Tap = broadcast::Receiver<Batch>;
 
 type OutputLinks = Mutex<Vec<Weak<[Arc<ComponentPort>]>>>;
 
@@ -58,8 +52,8 @@ pub struct ComponentPort {
     target: ArcSwapOption<PortTarget>,
     flow: FlowCounters,
     trace_tracker: TraceTracker,
-    input_tap: broadcast::Sender<Batch>,
-    output_tap: broadcast::Sender<Batch>,
+    input_tap: TapSender,
+    output_tap: TapSender,
     /// Whether the component has outputs.
     forwards_data: AtomicBool,
     /// Whether a missing output is an error rather than a way to drop data.
@@ -102,15 +96,13 @@ impl ComponentPort {
     /// Creates a port without a consumer.
     pub(super) fn new(id: Arc<str>, services: &Services, states: &StateList) -> Self {
         let flow = FlowCounters::new(&id, services.metrics());
-        let (input_tap, _) = broadcast::channel(TAP_CAPACITY);
-        let (output_tap, _) = broadcast::channel(TAP_CAPACITY);
         Self {
             id,
             target: ArcSwapOption::empty(),
             flow,
             trace_tracker: services.trace_tracker().clone(),
-            input_tap,
-            output_tap,
+            input_tap: TapSender::default(),
+            output_tap: TapSender::default(),
             forwards_data: AtomicBool::new(false),
             needs_output: AtomicBool::new(false),
             has_logged_dead_end: AtomicBool::new(false),
@@ -247,7 +239,7 @@ impl ComponentPort {
     /// Publishes an outgoing batch to subscribers.
     pub(super) fn publish_output(&self, batch: &Batch) {
         self.flow.forwarded[batch.signal() as usize].inc_by(batch.items());
-        publish_batch(&self.output_tap, batch);
+        self.output_tap.publish(batch);
         self.trace_tracker.record_forwarded(&self.id, batch);
     }
 
@@ -405,17 +397,6 @@ fn record_refusal(result: &Result<StagedWrites, Refusal>) {
     }
 }
 
-fn publish_batch(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
-    if subscribers.receiver_count() > 0 {
-        let mut copy = batch.clone();
-        copy.context.reservation = None;
-        copy.context.revision = None;
-        copy.context.generation = None;
-        // An error means that the last subscriber has just left.
-        let _ = subscribers.send(copy);
-    }
-}
-
 impl Consumer for ComponentPort {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         let span = if batch.context.own {
@@ -454,7 +435,7 @@ impl Consumer for ComponentPort {
                 return Err(Refusal::invalid("invalid", message));
             }
 
-            publish_batch(&self.input_tap, &batch);
+            self.input_tap.publish(&batch);
             let signal = batch.signal();
             let items = batch.items();
             let tracked = self.trace_tracker.watch(&batch);
