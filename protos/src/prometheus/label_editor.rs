@@ -2,8 +2,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, mem, ops::Range};
 
-use super::labels::{Labels, write_label_bytes};
-use crate::field::{self, Fields};
+use super::labels::{LabelReader, Labels, write_label_bytes};
 
 /// The memory of a [`LabelEditor`]. Reusing it avoids allocations.
 #[derive(Debug, Default)]
@@ -164,40 +163,6 @@ fn write_unless_empty(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     if !value.is_empty() {
         write_label_bytes(out, 1, name, value);
     }
-}
-
-/// Iterates over labels up to the first other field, and holds the unread bytes.
-struct LabelReader<'a>(&'a [u8]);
-
-impl<'a> Iterator for LabelReader<'a> {
-    type Item = (&'a [u8], &'a [u8]);
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<Self::Item> {
-        if let Some((label, rest)) = field::split_delimited(self.0, 1)
-            && let Some(pair) = field::plain_pair(label)
-        {
-            self.0 = rest;
-            return Some(pair);
-        }
-        // Any other tag of one byte ends the labels.
-        let [0x0a | 0x80..=0xff, ..] = self.0 else {
-            return None;
-        };
-        let [name, value, rest] = split_any_label(self.0)?;
-        self.0 = rest;
-        Some((name, value))
-    }
-}
-
-/// The name and value of a long or unusually encoded label, and the bytes after it.
-#[cold]
-fn split_any_label(bytes: &[u8]) -> Option<[&[u8]; 3]> {
-    let first = Fields::new(bytes)
-        .next()
-        .filter(|first| first.number == 1)?;
-    let (name, value) = field::pair(first.value.bytes()?);
-    Some([name, value, &bytes[first.raw.len()..]])
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl<'a> Labels<'a> {
     /// Like [`iter`](Self::iter), without the cost of checking UTF-8 again.
     #[inline]
     pub fn iter_bytes(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        Fields::new(self.0).filter_map(|label| label.value.bytes().map(field::pair))
+        LabelReader(self.0)
     }
 
     /// The value of a label, or empty if it is absent.
@@ -97,6 +97,40 @@ impl fmt::Display for Labels<'_> {
         }
         formatter.write_str("}")
     }
+}
+
+/// Iterates over labels up to the first other field, and holds the unread bytes.
+pub(super) struct LabelReader<'a>(pub(super) &'a [u8]);
+
+impl<'a> Iterator for LabelReader<'a> {
+    type Item = (&'a [u8], &'a [u8]);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some((label, rest)) = field::split_delimited(self.0, 1)
+            && let Some(pair) = field::plain_pair(label)
+        {
+            self.0 = rest;
+            return Some(pair);
+        }
+        // Any other tag of one byte ends the labels.
+        let [0x0a | 0x80..=0xff, ..] = self.0 else {
+            return None;
+        };
+        let [name, value, rest] = split_any_label(self.0)?;
+        self.0 = rest;
+        Some((name, value))
+    }
+}
+
+/// The name and value of a long or unusually encoded label, and the bytes after it.
+#[cold]
+fn split_any_label(bytes: &[u8]) -> Option<[&[u8]; 3]> {
+    let first = Fields::new(bytes)
+        .next()
+        .filter(|first| first.number == 1)?;
+    let (name, value) = field::pair(first.value.bytes()?);
+    Some([name, value, &bytes[first.raw.len()..]])
 }
 
 /// Name and value of an encoded label.

@@ -139,15 +139,25 @@ impl PrometheusPayload {
         mut part_of: impl FnMut(prometheus::Labels<'_>) -> usize,
         part_of_family: impl Fn(&str) -> usize,
     ) -> Vec<(usize, Payload)> {
+        let all_series = || prometheus::series(self.body());
+        let series_parts = Vec::from_iter(all_series().map(|series| part_of(series.labels())));
+        let has_metadata = self.written().metadata > 0;
+        if let [first, others @ ..] = &series_parts[..]
+            && !has_metadata
+            && others.iter().all(|part| part == first)
+        {
+            // The original keeps its index and its compressed form.
+            return vec![(*first, Payload::Prometheus(self.clone()))];
+        }
+
         let mut parts: BTreeMap<usize, (Vec<u8>, Written)> = BTreeMap::new();
         let mut family_parts: HashMap<&str, BTreeSet<usize>> = HashMap::new();
-        for series in prometheus::series(self.body()) {
+        for (series, part) in all_series().zip(series_parts) {
             let (labels, items) = series.split_labels();
-            let part = part_of(labels);
             let (body, written) = parts.entry(part).or_default();
             protos::write::bytes(body, SERIES_FIELD, series.bytes());
             *written += items.survey().0;
-            if self.written().metadata > 0 {
+            if has_metadata {
                 for family in families_of(labels.get("__name__")) {
                     family_parts.entry(family).or_default().insert(part);
                 }
