@@ -2,11 +2,26 @@
 
 use aggregate::Aggregation;
 use prometheus_pipeline::aggregate::{AggregationSettings, decode_rule};
-use query_needs::{AggregationChange, QuerySet, SeriesChange, SeriesSelector};
+use query_needs::{AggregationChange, MetricNameIndex, QuerySet, SeriesChange, SeriesSelector};
 use syntax::Diagnostics;
 
 use super::{LocatedRule, RuleEffect};
 use crate::graph::InspectedComponent;
+
+/// The rules that can match, each with its number.
+#[derive(Default)]
+struct EarlierRules {
+    rules: Vec<(usize, AggregationChange)>,
+    positions: MetricNameIndex<usize>,
+}
+
+impl EarlierRules {
+    fn push(&mut self, number: usize, change: AggregationChange) {
+        self.positions
+            .insert(change.selector.names(), self.rules.len());
+        self.rules.push((number, change));
+    }
+}
 
 pub(super) fn check(
     component: &InspectedComponent<'_>,
@@ -15,7 +30,7 @@ pub(super) fn check(
     diagnostics: &mut Diagnostics,
 ) {
     let settings = AggregationSettings::decode(component);
-    let mut earlier_rules: Vec<(usize, AggregationChange)> = Vec::new();
+    let mut earlier_rules = EarlierRules::default();
     for located in rules {
         let decoded = decode_rule(component, located.block).zip(settings.as_ref());
         let change = decoded.map(|(rule, settings)| AggregationChange {
@@ -32,7 +47,7 @@ pub(super) fn check(
                 diagnostics.push(located.warning(message));
                 continue;
             }
-            earlier_rules.push((located.number, change.clone()));
+            earlier_rules.push(located.number, change.clone());
         }
         if let Some(queries) = queries {
             let change = change.map(|it| RuleEffect::Change(SeriesChange::Aggregate(it).into()));
@@ -42,10 +57,7 @@ pub(super) fn check(
     }
 }
 
-fn explain_unreachable(
-    later: &AggregationChange,
-    earlier_rules: &[(usize, AggregationChange)],
-) -> Option<String> {
+fn explain_unreachable(later: &AggregationChange, earlier_rules: &EarlierRules) -> Option<String> {
     if later.selector.is_empty() {
         return Some("its matchers contradict each other".to_owned());
     }
@@ -55,7 +67,11 @@ fn explain_unreachable(
 
     // A histogram rule and any other rule each skip some series that the other one consumes.
     let is_histogram = |it: &AggregationChange| it.rule.aggregation == Aggregation::Histogram;
-    let (number, _) = earlier_rules.iter().find(|(_, earlier)| {
+    let positions = earlier_rules
+        .positions
+        .find_candidates(later.selector.names());
+    let mut candidates = positions.into_iter().map(|at| &earlier_rules.rules[at]);
+    let (number, _) = candidates.find(|(_, earlier)| {
         !earlier.rule.keep_input
             && is_histogram(earlier) == is_histogram(later)
             && earlier.rule.covers_tenants_of(&later.rule)

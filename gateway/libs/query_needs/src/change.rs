@@ -43,6 +43,27 @@ pub enum SeriesChange {
     Aggregate(AggregationChange),
 }
 
+impl SeriesChange {
+    fn names(&self) -> &ValueSet {
+        match self {
+            Self::Drop(metrics) | Self::RemoveLabels { metrics, .. } => metrics,
+            Self::Aggregate(change) => &change.selector.names,
+        }
+    }
+
+    fn judge(&self, query: &Query, used: &SeriesUse) -> Option<(ConflictSeverity, String)> {
+        if !self.names().may_overlap(&used.selector.names) {
+            return None;
+        }
+        let as_error = |reason| (ConflictSeverity::Error, reason);
+        match self {
+            Self::Drop(metrics) => judge_drop(metrics, used).map(as_error),
+            Self::RemoveLabels { labels, .. } => judge_removal(labels, used).map(as_error),
+            Self::Aggregate(change) => change.judge(query, used),
+        }
+    }
+}
+
 /// A rule of `prometheus.aggregate`, with the settings of its component.
 #[derive(Clone, Debug)]
 pub struct AggregationChange {
@@ -96,25 +117,10 @@ impl QuerySet {
     /// Returns the most severe conflict of each query that has one, errors first. The queries that
     /// name a removed label precede those that only may return it.
     pub fn find_conflicts(&self, change: &SeriesChange) -> Vec<QueryConflict<'_>> {
-        let names = match change {
-            SeriesChange::Drop(metrics) | SeriesChange::RemoveLabels { metrics, .. } => metrics,
-            SeriesChange::Aggregate(change) => &change.selector.names,
-        };
-
+        let has_conflict = |query: &Query, used: &SeriesUse| change.judge(query, used).is_some();
         let mut conflicts: Vec<QueryConflict<'_>> = Vec::new();
-        for (query, used) in self.uses_of(names) {
-            if !names.may_overlap(&used.selector.names) {
-                continue;
-            }
-            let as_error = |reason| (ConflictSeverity::Error, reason);
-            let found = match change {
-                SeriesChange::Drop(metrics) => judge_drop(metrics, used).map(as_error),
-                SeriesChange::RemoveLabels { labels, .. } => {
-                    judge_removal(labels, used).map(as_error)
-                }
-                SeriesChange::Aggregate(change) => change.judge(query, used),
-            };
-            let Some((severity, reason)) = found else {
+        for (query, used) in self.uses_of(change.names(), has_conflict) {
+            let Some((severity, reason)) = change.judge(query, used) else {
                 continue;
             };
 
@@ -134,8 +140,9 @@ impl QuerySet {
 
     /// Whether no result of a query can change, apart from warnings.
     pub fn allows(&self, change: &SeriesChange) -> bool {
-        (self.find_conflicts(change).iter())
-            .all(|conflict| conflict.severity == ConflictSeverity::Warning)
+        self.uses_of(change.names(), |_, _| false)
+            .filter_map(|(query, used)| change.judge(query, used))
+            .all(|(severity, _)| severity == ConflictSeverity::Warning)
     }
 
     /// Returns the first of the `candidates` with which a rule may remove `labels` from `metrics`.

@@ -9,6 +9,7 @@
 
 mod change;
 mod documents;
+mod name_index;
 mod query;
 mod query_set;
 mod rule_text;
@@ -21,6 +22,7 @@ mod variables;
 
 pub use change::{AggregationChange, ConflictSeverity, QueryConflict, SeriesChange};
 pub use documents::DocumentError;
+pub use name_index::MetricNameIndex;
 pub use query::Query;
 pub use query_set::QuerySet;
 pub use rule_text::{format_aggregation_rule, format_drop_rule, format_warnings, string_literal};

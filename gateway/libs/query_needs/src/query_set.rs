@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::{Query, ValueSet, series_use::SeriesUse};
+use crate::{
+    MetricNameIndex, Query, ValueSet,
+    series_use::{Reduction, SeriesUse},
+};
 
 /// The positions of a query, and of one of its uses.
 type UsePosition = (usize, usize);
@@ -11,9 +14,10 @@ type UsePosition = (usize, usize);
 #[derive(Debug, Default)]
 pub struct QuerySet {
     queries: Vec<Query>,
-    by_name: HashMap<String, Vec<UsePosition>>,
-    /// The uses whose names cannot be enumerated.
-    by_pattern: Vec<UsePosition>,
+    by_name: MetricNameIndex<UsePosition>,
+    /// The uses that list label values of all metrics, by the labels that they name. Many dashboards
+    /// have the same ones, and a rule affects all of a group or none.
+    label_listings: HashMap<BTreeSet<String>, Vec<UsePosition>>,
     /// The queries that were read, with those that a log repeats.
     pub(crate) occurrences: usize,
     pub(crate) logged: HashSet<String>,
@@ -41,12 +45,11 @@ impl QuerySet {
         query.origin = query.origin.replace(char::is_control, " ");
         for (index, used) in query.uses.iter().enumerate() {
             let position = (self.queries.len(), index);
-            let Some(names) = used.selector.names.values() else {
-                self.by_pattern.push(position);
-                continue;
-            };
-            for name in names {
-                self.by_name.entry(name.clone()).or_default().push(position);
+            if matches!(used.reduction, Reduction::LabelValues) && used.selector.selects_all() {
+                let group = self.label_listings.entry(used.named_labels.clone());
+                group.or_default().push(position);
+            } else {
+                self.by_name.insert(&used.selector.names, position);
             }
         }
         self.queries.push(query);
@@ -88,20 +91,27 @@ impl QuerySet {
         queries.chain(panels).chain(self.unread.clone()).collect()
     }
 
-    /// The uses that may select a metric with one of `names`, in order.
-    pub(crate) fn uses_of(&self, names: &ValueSet) -> impl Iterator<Item = (&Query, &SeriesUse)> {
-        let mut positions = BTreeSet::from_iter(&self.by_pattern);
-        match names.values() {
-            Some(names) => {
-                positions.extend(names.iter().filter_map(|it| self.by_name.get(it)).flatten());
-            }
-            None => {
-                let named = self.by_name.iter().filter(|(name, _)| names.contains(name));
-                positions.extend(named.flat_map(|(_, positions)| positions));
-            }
+    /// The uses that may select a metric with one of `names`, in order. Of equal label listings, it
+    /// returns only the first, unless `needs_repeats` holds for that one.
+    pub(crate) fn uses_of(
+        &self,
+        names: &ValueSet,
+        needs_repeats: impl Fn(&Query, &SeriesUse) -> bool,
+    ) -> impl Iterator<Item = (&Query, &SeriesUse)> {
+        let resolve = move |(query, used): UsePosition| {
+            (&self.queries[query], &self.queries[query].uses[used])
+        };
+        let mut positions = self.by_name.find_candidates(names);
+        for group in self.label_listings.values() {
+            let (query, used) = resolve(group[0]);
+            let count = if needs_repeats(query, used) {
+                group.len()
+            } else {
+                1
+            };
+            positions.extend(&group[..count]);
         }
-        (positions.into_iter())
-            .map(|&(query, used)| (&self.queries[query], &self.queries[query].uses[used]))
+        positions.into_iter().map(resolve)
     }
 }
 

@@ -11,6 +11,9 @@ use crate::NAME;
 const LITERALS_MAX: usize = 100_000;
 const LITERAL_BYTES_MAX: usize = 1024;
 
+/// The most prefixes or suffixes that are listed. A case-insensitive pattern has thousands.
+const LISTED_ENDS_MAX: usize = 256;
+
 /// The values of one label that some matchers allow. The default allows all.
 #[derive(Clone, Debug, Default)]
 pub struct ValueSet {
@@ -81,6 +84,16 @@ impl ValueSet {
         self.values.as_ref()
     }
 
+    /// Some non-empty prefixes, one of which each value of a pattern has.
+    pub(crate) fn short_prefix_list(&self) -> Option<Vec<&[u8]>> {
+        self.prefixes.iter().find_map(list_ends)
+    }
+
+    /// Like [`ValueSet::short_prefix_list`], for suffixes.
+    pub(crate) fn short_suffix_list(&self) -> Option<Vec<&[u8]>> {
+        self.suffixes.iter().find_map(list_ends)
+    }
+
     /// Whether no matcher restricts the values to some names, prefixes or suffixes.
     pub(crate) fn is_unbounded(&self) -> bool {
         let mut ends = self.prefixes.iter().chain(&self.suffixes);
@@ -128,6 +141,12 @@ impl ValueSet {
             }
         }
     }
+}
+
+fn list_ends(ends: &Seq) -> Option<Vec<&[u8]>> {
+    let literals = ends.literals()?;
+    (literals.len() <= LISTED_ENDS_MAX && ends.min_literal_len()? > 0)
+        .then(|| literals.iter().map(|it| it.as_bytes()).collect())
 }
 
 /// Whether one value can have an end from each of the sequences.
@@ -183,6 +202,16 @@ impl From<ValueSet> for SeriesSelector {
 }
 
 impl SeriesSelector {
+    /// The metric names that it may select.
+    pub fn names(&self) -> &ValueSet {
+        &self.names
+    }
+
+    /// Whether it has no matcher.
+    pub(crate) fn selects_all(&self) -> bool {
+        self.names.values.is_none() && self.names.matchers.is_empty() && self.labels.is_empty()
+    }
+
     /// Whether every selected series has this label.
     pub fn requires(&self, label: &str) -> bool {
         (self.labels.get(label)).is_some_and(|values| !values.contains(""))

@@ -203,6 +203,84 @@ fn suffix_renames_unless_the_input_is_kept() {
 }
 
 #[test]
+fn name_index_finds_every_pattern_that_shares_a_name() {
+    let patterns = [
+        "go_heap",
+        "go_heap|up",
+        "go_.*",
+        "go_heap.*",
+        "go_heap_.+",
+        "(go|node)_.*",
+        ".*heap",
+        ".*_bytes",
+        ".*hea.*",
+        ".*",
+        "(go_.*)?",
+        "(?i)GO_.*",
+        "(?i)go_heap_bytes.*",
+        "é.*",
+        "n.*s",
+    ];
+    let mut sets = Vec::new();
+    for is_negated in [false, true] {
+        sets.extend(patterns.map(|it| ValueSet::of_regex(it, is_negated).unwrap()));
+    }
+    let mut index = MetricNameIndex::default();
+    for (position, set) in sets.iter().enumerate() {
+        index.insert(set, position);
+    }
+
+    for name in [
+        "",
+        "go_",
+        "go_heap",
+        "go_heap_bytes",
+        "heap",
+        "node_bytes",
+        "up",
+        "été",
+    ] {
+        let matching = Vec::from_iter((0..sets.len()).filter(|at| sets[*at].contains(name)));
+        let exact = ValueSet::of([name]);
+        for searched in matching.iter().map(|at| &sets[*at]).chain([&exact]) {
+            let found = index.find_candidates(searched);
+            assert!(
+                matching.iter().all(|at| found.contains(at)),
+                "{name}: {searched:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn name_index_skips_other_names_prefixes_and_suffixes() {
+    let set = |pattern: &str| ValueSet::of_regex(pattern, false).unwrap();
+    let mut index = MetricNameIndex::default();
+    for pattern in ["go_heap", "go_.*", "node_load", "node_.*", ".*_total"] {
+        index.insert(&set(pattern), pattern);
+    }
+    let find = |pattern: &str| Vec::from_iter(index.find_candidates(&set(pattern)));
+    assert_eq!(find("go_heap"), ["go_.*", "go_heap"]);
+    assert_eq!(find("go_h.*"), [".*_total", "go_.*", "go_heap"]);
+}
+
+#[test]
+fn each_dashboard_that_lists_a_removed_label_has_a_conflict() {
+    let mut queries = QuerySet::default();
+    for (file, label) in [("a", "job"), ("b", "pod"), ("c", "job"), ("d", "pod")] {
+        let query = format!("label_values({label})");
+        let variable = json!({"name": "v", "type": "query", "query": query});
+        let dashboard = json!({"templating": {"list": [variable]}}).to_string();
+        queries.read(&format!("{file}.json"), &dashboard).unwrap();
+    }
+    let change = without_pod(Aggregation::Counter);
+    let conflicts = queries.find_conflicts(&change);
+    let files = Vec::from_iter(conflicts.iter().map(|it| &it.query.origin[..6]));
+    assert_eq!(files, ["b.json", "d.json"]);
+    assert!(!queries.allows(&change));
+}
+
+#[test]
 fn patterns_of_names_overlap_unless_their_ends_differ() {
     let drop = |pattern| SeriesChange::Drop(ValueSet::of_regex(pattern, false).unwrap());
     assert_verdicts(

@@ -174,6 +174,25 @@ async fn validate_refuses_the_rules_that_can_change_a_result() {
 }
 
 #[tokio::test]
+async fn unreachable_rule_names_the_first_rule_that_covers_it() {
+    let directory = write_queries();
+    let names = [
+        "a_one", "a_.*", ".*_two", "a_(one)", "a_two", "b_two", "b_one",
+    ];
+    let rules = names.map(|names| {
+        counter_rule("pod").replace("\"requests_total\"", &format!("`{{__name__=~{names:?}}}`"))
+    });
+    let (_, output) = validate(directory.path(), &pipeline(&rules.concat(), "")).await;
+    for (later, earlier) in [(4, 1), (5, 2), (6, 3)] {
+        let expected = format!(
+            "rule {later} of prometheus.aggregate.a can never match, because rule {earlier} "
+        );
+        assert!(output.contains(&expected), "{output}");
+    }
+    assert_eq!(output.matches("can never match").count(), 3, "{output}");
+}
+
+#[tokio::test]
 async fn sum_without_a_label_that_some_series_may_lack_cannot_be_judged() {
     let directory = write_queries();
     let rules = RULES.replace("by (code)", "without (pod)");
