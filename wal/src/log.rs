@@ -762,11 +762,10 @@ impl Wal {
         job: impl FnOnce(mpsc::SyncSender<T>) -> WriterJob,
     ) -> Result<T, Error> {
         let (reply, receiver) = mpsc::sync_channel(1);
-        self.inner
-            .shared
-            .inbox
-            .send(job(reply))
-            .map_err(|_| Error::Closed)?;
+        let shared = &self.inner.shared;
+        shared.inbox.send(job(reply)).map_err(|_| Error::Closed)?;
+        // The job must not wait behind deferred commits.
+        shared.arrivals.add(Urgency::Immediate);
         receiver.recv().map_err(|_| Error::Closed)
     }
 }
