@@ -7,6 +7,7 @@
 //! every request.
 
 use std::{
+    cell::LazyCell,
     collections::{HashMap, HashSet},
     net::{IpAddr, SocketAddr},
     pin::Pin,
@@ -541,9 +542,8 @@ impl PoolState {
 
     /// Takes an available connection that was opened after `after`, if that is given.
     fn check_out(&self, host: &PooledHost, after: Option<Instant>) -> Option<CheckedOutConnection> {
-        let encryption = self.dialer.encryption();
         let mut connections = host.connections.lock();
-        connections.evict_unusable(self.idle_timeout, encryption.as_ref());
+        connections.evict_unusable(self.idle_timeout, &self.dialer);
 
         let fits = |state: &ConnectionState| after.is_none_or(|after| state.opened > after);
         let mut shared = connections.shared.iter_mut();
@@ -596,10 +596,9 @@ async fn sweep(shared: Weak<PoolState>) {
             limit.clamp(Duration::from_secs(1), SWEEP_EVERY)
         });
 
-        let encryption = shared.dialer.encryption();
         shared.hosts.lock().retain(|_, host| {
             let mut connections = host.connections.lock();
-            connections.evict_unusable(shared.idle_timeout, encryption.as_ref());
+            connections.evict_unusable(shared.idle_timeout, &shared.dialer);
             let is_used = !connections.idle.is_empty() || !connections.shared.is_empty();
             is_used || Arc::strong_count(host) > 1
         });
@@ -607,13 +606,10 @@ async fn sweep(shared: Weak<PoolState>) {
 }
 
 impl HostConnections {
-    /// Removes connections that are closed or must not be reused. `encryption` is the current TLS
-    /// configuration.
-    fn evict_unusable(
-        &mut self,
-        idle_timeout: Option<Duration>,
-        encryption: Option<&Arc<ClientConfig>>,
-    ) {
+    /// Removes connections that are closed or must not be reused.
+    fn evict_unusable(&mut self, idle_timeout: Option<Duration>, dialer: &Dialer) {
+        // It checks the files of the CAs, which unencrypted connections do not need.
+        let encryption = LazyCell::new(|| dialer.encryption());
         let Self {
             idle,
             shared,
@@ -624,7 +620,11 @@ impl HostConnections {
         let is_usable = |state: &ConnectionState| {
             let address = state.address.map(|address| address.ip());
             let is_known = address.is_none_or(|address| addresses.contains(&address));
-            let is_present = |own| encryption.is_some_and(|present| Arc::ptr_eq(own, present));
+            let is_present = |own| {
+                encryption
+                    .as_ref()
+                    .is_some_and(|present| Arc::ptr_eq(own, present))
+            };
             !state.failures.are_too_many()
                 && (addresses.is_empty() || is_known)
                 && state.encryption.as_ref().is_none_or(is_present)

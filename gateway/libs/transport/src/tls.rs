@@ -82,6 +82,7 @@ impl TlsSettings {
         WatchedSources {
             certificates: Vec::from_iter(self.certificate.clone().map(|source| (role, source))),
             others: Vec::from_iter(self.key.clone()),
+            has_system_cas: false,
         }
     }
 

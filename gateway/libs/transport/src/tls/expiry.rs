@@ -103,7 +103,7 @@ impl CertificateWatch {
         {
             let sources = WatchedSources {
                 certificates: certificates.clone(),
-                others: Vec::new(),
+                ..WatchedSources::default()
             };
             let Ok(registration) = ReloadingConfig::new(sources, || Ok::<(), Infallible>(()));
             *watched = Some(WatchedCertificates {

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use super::{
     expiry::{self, CertificateExpiries, CertificateRole, ExpirySource},
     pem::{FileStamp, PemSource},
-    system_roots::system_paths,
+    system_roots::system_roots,
+    trust::TrustedRoots,
 };
 
 /// The minimum time between two checks of the files.
@@ -26,25 +27,40 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct WatchedSources {
     /// The certificates, whose expiry is reported.
     pub(super) certificates: Vec<(CertificateRole, PemSource)>,
-    /// Keys, revocation lists and the system's CAs.
+    /// Keys and revocation lists.
     pub(super) others: Vec<PemSource>,
+    pub(super) has_system_cas: bool,
+}
+
+/// The state of [`WatchedSources`] at one time.
+struct SourceStamps {
+    files: Vec<Option<FileStamp>>,
+    /// The shared copy, which is replaced when any of its files changes.
+    system_cas: Option<Arc<TrustedRoots>>,
+}
+
+impl PartialEq for SourceStamps {
+    fn eq(&self, other: &Self) -> bool {
+        let address = |stamps: &Self| stamps.system_cas.as_ref().map(Arc::as_ptr);
+        self.files == other.files && address(self) == address(other)
+    }
 }
 
 impl WatchedSources {
-    /// Adds the files and directories of the system's CAs.
+    /// Adds the system's CAs.
     #[must_use]
     pub fn with_system_cas(mut self) -> Self {
-        self.others
-            .extend(system_paths().into_iter().map(PemSource::File));
+        self.has_system_cas = true;
         self
     }
 
-    fn stamps(&self) -> Vec<Option<FileStamp>> {
+    fn stamps(&self) -> SourceStamps {
         let certificates = self.certificates.iter().map(|(_, source)| source);
-        certificates
-            .chain(&self.others)
-            .map(PemSource::stamp)
-            .collect()
+        let files = certificates.chain(&self.others);
+        SourceStamps {
+            files: files.map(PemSource::stamp).collect(),
+            system_cas: self.has_system_cas.then(system_roots),
+        }
     }
 }
 
@@ -62,7 +78,7 @@ struct ConfigReloader<T> {
     sources: WatchedSources,
     checked_at: Instant,
     /// The files as of the last successful load, so that a failed one is retried.
-    stamps: Vec<Option<FileStamp>>,
+    stamps: SourceStamps,
     expiries: CertificateExpiries,
     /// The last error, which is logged only once.
     error: Option<String>,
@@ -158,5 +174,39 @@ impl<T: Send + Sync> ExpirySource for ReloadingConfig<T> {
 impl<T> fmt::Debug for ReloadingConfig<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("ReloadingConfig")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{convert::Infallible, env, fs, path::Path, process::Command};
+
+    use super::*;
+
+    /// Runs itself in a child process, because the system's CAs depend on the environment.
+    #[tokio::test(start_paused = true)]
+    async fn edit_inside_the_ca_directory_rebuilds_the_configuration() {
+        const NAME: &str = "edit_inside_the_ca_directory_rebuilds_the_configuration";
+        let Some(directory) = env::var_os(NAME) else {
+            let directory = tempfile::tempdir().unwrap();
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.arg(NAME).env_remove("SSL_CERT_FILE");
+            child.envs([NAME, "SSL_CERT_DIR"].map(|name| (name, directory.path())));
+            let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+            assert!(output.contains("1 passed"), "{output}");
+            return;
+        };
+
+        let file = Path::new(&directory).join("1234abcd.0");
+        fs::write(&file, "").unwrap();
+        let sources = WatchedSources::default().with_system_cas();
+        let config = ReloadingConfig::new(sources, || Ok::<_, Infallible>(())).unwrap();
+        let first = config.get();
+        tokio::time::advance(CHECK_INTERVAL).await;
+        assert!(Arc::ptr_eq(&first, &config.get()));
+
+        fs::write(&file, "changed").unwrap();
+        tokio::time::advance(CHECK_INTERVAL).await;
+        assert!(!Arc::ptr_eq(&first, &config.get()));
     }
 }

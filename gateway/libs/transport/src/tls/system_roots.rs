@@ -23,7 +23,7 @@ struct LoadedRoots {
 }
 
 /// The files and directories of the system's CAs.
-pub(super) fn system_paths() -> Vec<PathBuf> {
+fn system_paths() -> Vec<PathBuf> {
     let mut paths = Vec::from_iter(env::var_os("SSL_CERT_FILE").map(PathBuf::from));
     if let Some(directories) = env::var_os("SSL_CERT_DIR").filter(|list| !list.is_empty()) {
         paths.extend(env::split_paths(&directories));
@@ -53,10 +53,8 @@ fn follow_files(
 ) -> Arc<TrustedRoots> {
     // The metadata is taken first, so that a file that changes while it is read is read again.
     let stamps = stamp_all(paths.iter().cloned());
-    loaded.take_if(|loaded| loaded.stamps != stamps);
-    if let Some(recent) =
-        (loaded.as_ref()).filter(|it| it.entries_checked_at.elapsed() < CHECK_INTERVAL)
-    {
+    let current = loaded.as_ref().filter(|it| it.stamps == stamps);
+    if let Some(recent) = current.filter(|it| it.entries_checked_at.elapsed() < CHECK_INTERVAL) {
         return recent.roots.clone();
     }
 
@@ -66,8 +64,8 @@ fn follow_files(
         .flatten()
         .flatten();
     let entry_stamps = stamp_all(entries.map(|entry| entry.path()));
-    let roots = match loaded.take().filter(|it| it.entry_stamps == entry_stamps) {
-        Some(unchanged) => unchanged.roots,
+    let roots = match current.filter(|it| it.entry_stamps == entry_stamps) {
+        Some(unchanged) => unchanged.roots.clone(),
         None => {
             let found = load();
             let roots = Arc::new(TrustedRoots::new(found.certs));
@@ -77,7 +75,7 @@ fn follow_files(
                     if ![ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&inner.kind()))
             };
             if found.errors.iter().any(is_transient) {
-                return roots;
+                return loaded.as_ref().map_or(roots, |it| it.roots.clone());
             }
             roots
         }
@@ -126,5 +124,29 @@ mod tests {
         fs::write(hashed.join("a.pem"), "changed").unwrap();
         wait(loaded);
         assert!(is_read(loaded));
+    }
+
+    #[test]
+    fn transient_error_keeps_the_previous_cas() {
+        let directory = tempfile::tempdir().unwrap();
+        let paths = [directory.path().join("bundle.pem")];
+        let loaded = &mut None;
+        let first = follow_files(loaded, &paths, Default::default);
+
+        fs::write(&paths[0], "changed").unwrap();
+        let fail = || {
+            let mut found = rustls_native_certs::CertificateResult::default();
+            found.errors.push(rustls_native_certs::Error {
+                context: "read",
+                kind: rustls_native_certs::ErrorKind::Io {
+                    inner: ErrorKind::OutOfMemory.into(),
+                    path: paths[0].clone(),
+                },
+            });
+            found
+        };
+        assert!(Arc::ptr_eq(&first, &follow_files(loaded, &paths, fail)));
+        let second = follow_files(loaded, &paths, Default::default);
+        assert!(!Arc::ptr_eq(&first, &second));
     }
 }
