@@ -37,6 +37,8 @@ def check_counts(name: str, workload: Workload, runs: list[Measurement]) -> None
     shares = [run.delivered_share for run in runs]
     if min(shares) == 0 or not math.isclose(min(shares), max(shares), rel_tol=tolerance):
         sys.exit(f"{name}: the runs must deliver the same nonzero share of their input, but delivered {shares}")
+    if (workload.has_fixed_rate or workload.source == "influx") and set(shares) != {1}:
+        sys.exit(f"{name}: the runs must deliver all of their input, but delivered {shares}")
 
 
 def print_row(name: str, peer_name: str, corten: Measurement, peer: Measurement) -> None:

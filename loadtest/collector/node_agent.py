@@ -149,8 +149,8 @@ def run_agent(setup: AgentSetup, node: KubernetesNode, url: str, metrics_url: st
 
 
 def count_stored_lines(url: str, tenant: str) -> int:
-    """Counts only lines whose JSON was parsed."""
-    query = urllib.parse.urlencode({"query": "level:* trace_id:* | count() lines"})
+    """Counts only lines whose JSON was parsed. Each has its own trace ID, so duplicates cannot hide a loss."""
+    query = urllib.parse.urlencode({"query": "level:* trace_id:* | count_uniq(trace_id) lines"})
     with urllib.request.urlopen(urllib.request.Request(f"{url}/select/logsql/query?{query}", headers={"AccountID": tenant}), timeout=TIMEOUT_SECONDS) as response:
         return int(json.load(response)["lines"])
 
