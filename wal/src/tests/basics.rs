@@ -210,7 +210,7 @@ async fn deferrable_commit_waits_and_is_then_durable() {
         };
         let commit = log.commit_with(options, vec![append(&[&a], number, 100)], Vec::new());
         commit.await.unwrap();
-        assert!(arrived.elapsed() >= Duration::from_millis(5));
+        assert!(arrived.elapsed() >= std::time::Duration::from_millis(5));
         assert_eq!(log.stats().groups, number + 1);
     }
     assert_eq!(drain(&a).await, [0, 1, 2]);
