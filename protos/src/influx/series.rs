@@ -93,7 +93,7 @@ impl TagEncoder {
     }
 }
 
-/// What the data points of one line share. `A` holds their encoded attributes.
+/// The fields that the data points of one line share. `A` holds their encoded attributes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SeriesContext<A> {
     scope: ScopeId,
