@@ -141,6 +141,10 @@ impl TenantAssignments {
             return self.resize(whole.bytes);
         }
 
+        // Relabelling changes the hashes, so the difference of the lengths decides how many remain.
+        let all_series: usize = parts.iter().map(|(_, part)| part.series.len()).sum();
+        let mut rest_series = all_series.saturating_sub(self.total.series.len());
+        let assigned_series: HashSet<u64> = self.total.series.iter().copied().collect();
         for (tenant, part) in parts {
             let assigned = self.tenants.entry(tenant).or_default();
             let missing = part.usage.saturating_sub(assigned.usage);
@@ -149,7 +153,11 @@ impl TenantAssignments {
                 items: missing.items.min(rest.items),
             };
             rest = rest.saturating_sub(usage);
-            let series = remaining_series(part.series, &self.total.series);
+            let mut series = part.series;
+            let missing_series = series.len().saturating_sub(assigned.series.len());
+            series.retain(|hash| !assigned_series.contains(hash));
+            series.truncate(missing_series.min(rest_series));
+            rest_series -= series.len();
             let data = ReceivedData { usage, series };
             self.total.add(data.clone());
             assigned.add(data);
@@ -163,18 +171,6 @@ impl TenantAssignments {
             data.usage.bytes = data.usage.bytes.saturating_mul(bytes) / before.max(1);
         }
     }
-}
-
-/// The series that are not among the `assigned` ones. Relabelling changes their hashes, so the
-/// difference of the lengths decides how many remain.
-fn remaining_series(mut series: Vec<u64>, assigned: &[u64]) -> Vec<u64> {
-    if !assigned.is_empty() {
-        let remaining = series.len().saturating_sub(assigned.len());
-        let assigned: HashSet<&u64> = assigned.iter().collect();
-        series.retain(|hash| !assigned.contains(hash));
-        series.truncate(remaining);
-    }
-    series
 }
 
 #[cfg(test)]
@@ -215,6 +211,17 @@ mod tests {
     fn unassigned_data_stays_with_the_source_even_if_the_rest_was_relabelled() {
         assert_eq!(count(assign(&[("a", 0..60)])), "a=60/60 source=40/40");
         assert_eq!(count(assign(&[("a", 500..560)])), "a=60/60 source=40/40");
+    }
+
+    #[test]
+    fn each_part_keeps_its_own_series() {
+        let parts = [("a", 0..40), ("b", 40..100)];
+        assert_eq!(count(assign(&parts)), "a=40/40 b=60/60");
+
+        let mut relabelled = assign(&[("a", 500..540)]);
+        let parts = parts.map(|(name, series)| part(name, series));
+        relabelled.complete(Signal::Metrics, parts.into(), 0);
+        assert_eq!(count(relabelled), "a=40/40 b=60/60");
     }
 
     #[test]
