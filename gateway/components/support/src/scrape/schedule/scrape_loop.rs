@@ -11,7 +11,7 @@ use engine::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, Interval, MissedTickBehavior, interval_at, sleep},
+    time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -187,9 +187,11 @@ impl<W: Scraper> ScrapeLoop<W> {
             self.statuses
                 .record(self.hash, LastScrape { at, took, error });
 
+            // The wait must not delay the next scrape, or a slow target would drift until it skips one.
+            let slice_end = Instant::now() + end_of_slice(clock::milliseconds(), interval);
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = sleep(end_of_slice(clock::milliseconds(), interval)) => {}
+                () = sleep_until(slice_end.min(started + interval)) => {}
             }
             let output = self.latest_work.borrow().clone();
             let bytes = Box::pin(output.forward(&self.target, self.key, &mut memory, stop)).await;
