@@ -309,6 +309,16 @@ prometheus.remote_write "out" {{
         exporter.end()
 
 
+def freeze_between_commits(remote_end, remote, moment):
+    """Prometheus logs a request's samples, exemplars and histograms separately, so a kill during a commit can lose
+    the exemplars of stored samples. It then rejects the retry as out of order."""
+    for _ in range(PATIENCE * 10):
+        if ask(remote, "query", query=f"histogram_count(check_histogram) == {moment + 1}")["result"]:
+            return remote_end.running.send_signal(signal.SIGSTOP)
+        time.sleep(0.1)
+    raise SystemExit("the first samples did not arrive")
+
+
 def check(gateway, remote_end, receiver, admin, remote):
     remote_end.start()
     gateway.start()
@@ -317,7 +327,11 @@ def check(gateway, remote_end, receiver, admin, remote):
     kills = 0
     for moment in range(MOMENTS):
         send(f"http://{receiver}/api/v1/metrics/write", request(moment, base))
+        if moment == MOMENTS // 12:
+            freeze_between_commits(remote_end, remote, moment)
         if moment == MOMENTS // 6:
+            # Longer than batch_send_deadline, so that a request is in flight.
+            time.sleep(0.3)
             remote_end.kill()  # and the gateway goes on taking samples
         if moment in (MOMENTS // 4, MOMENTS // 2, 3 * MOMENTS // 4):
             gateway.kill()
