@@ -1,15 +1,17 @@
-# make demo            runs a cluster under load, stops a backend, kills a node and verifies that nothing was lost
-# make test            runs the Rust tests, except the long ones
-# make check           checks formatting, lints, rustdoc and the dependency policy
-# make build           builds the optimised binary, target/release/corten
-# make run             runs the gateway with its default configuration
-# make docs            regenerates docs/reference
-# make e2e SUITE=name  runs a suite from docs/contributing/test-suites.md; without SUITE, lists them
-# make bench           measures throughput, CPU and latency
-# make package         builds the packages and the image in target/package; CORTEN=PATH packages that binary
-# make release-check   runs the suites that a release needs; PART=name runs one part of .ci/suites
-# make help            prints this list
-#
+define HELP
+make demo            runs a cluster under load, stops a backend, kills a node and verifies that nothing was lost
+make test            runs the Rust tests, except the long ones
+make check           checks formatting, lints, rustdoc and the dependency policy
+make build           builds the optimised binary, target/release/corten
+make run             runs the gateway with its default configuration
+make docs            regenerates docs/reference
+make e2e SUITE=name  runs an end-to-end suite, as does `make name`; without SUITE, lists them
+make bench           measures throughput, CPU and latency
+make package         builds the packages and the image in target/package; CORTEN=PATH packages that binary
+make release-check   runs the suites that a release needs; PART=name runs one part
+make help            prints this list
+endef
+
 # demo, test and the tests against real software use the dev profile, which builds in half the time, unless
 # PROFILE=release is set. The targets build through .ci/cargo, which caches a faster build of RocksDB.
 
@@ -30,21 +32,22 @@ PROFILE ?= dev
 OPTIMISED := $(PROFILE:dev=release)
 WORKSPACE := --workspace --locked --profile $(PROFILE)
 CORTEN := $(CARGO_TARGET_DIR)/$(OPTIMISED)/corten
-# The binary to test. To use an existing one without a build: make ui CORTEN=path
+# The profile of the other suites.
 TESTED_PROFILE ?= $(PROFILE)
-IS_NAMED := $(filter command line,$(origin CORTEN))
-TESTED := $(if $(IS_NAMED),$(CORTEN),$(CARGO_TARGET_DIR)/$(TESTED_PROFILE:dev=debug)/corten)
+# To use an existing binary without a build: make ui CORTEN=path
+named = $(if $(filter command line,$(origin $1)),$(abspath $($1)))
+TESTED := $(or $(call named,CORTEN),$(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/corten)
 DURATION ?= 60s
 # Extra arguments: make demo ARGS=--keep, make kills ARGS="--count 10000 --seed 7"
 ARGS ?=
 
-# Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
-PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
-
-include gateway/tests/e2e/suites.mk
+PYTEST := gateway/tests/e2e/run gateway/tests/e2e --profile=$(TESTED_PROFILE) --optimised-profile=$(OPTIMISED) \
+  $(addprefix --corten=,$(call named,CORTEN)) $(addprefix --loadtest=,$(call named,LOADTEST)) \
+  $(addprefix --released=,$(call named,OLD)) $(if $(TESTS),-k "$(TESTS)")
 
 .DEFAULT_GOAL := demo
-.PHONY: demo test check build run docs package help e2e release-check needs tools tested
+.PHONY: demo test check build run docs package help e2e release-build release-check advisories check-minimal fuzz \
+  plain-cargo properties tools
 
 # The demo and the quickstart need no Kafka or database client, and no profiler.
 DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features)
@@ -62,7 +65,6 @@ check: tools
 	.ci/toolchain --check
 	.ci/features
 	.ci/required-crates
-	.ci/reachable
 	.ci/lint
 	cargo fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
@@ -74,35 +76,55 @@ build: tools
 run: build
 	$(CORTEN) run $(ARGS)
 
-docs: tested
+docs: tools
+	$(if $(call named,CORTEN),,$(CARGO) build $(WORKSPACE))
 	$(TESTED) docs --output docs/reference
 
-package: $(if $(IS_NAMED),,tools)
-	program=$(PACKAGED); gateway/package/build "$$program" "$(CARGO_TARGET_DIR)/package"
+# Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
+package: $(if $(call named,CORTEN),,tools)
+	program=$(or $(call named,CORTEN),$$(gateway/package/portable)); \
+	gateway/package/build "$$program" "$(CARGO_TARGET_DIR)/package"
 
 help:
-	@sed -n 's/^# make /make /p' Makefile
+	@:$(info $(HELP))
 
-# package-test reads a Debian release from an environment variable of the same name.
-ifneq ($(filter e2e,$(MAKECMDGOALS)),)
-unexport SUITE
-endif
+# End-to-end suites
 
-UNKNOWN_SUITES := $(filter-out $(SUITES),$(SUITE))
-e2e: $(if $(UNKNOWN_SUITES),,$(SUITE))
-	$(if $(UNKNOWN_SUITES),$(error unknown suite "$(UNKNOWN_SUITES)"; run `make e2e` to list the suites))
-	@$(if $(SUITE),:,printf '%s\n' $(sort $(SUITES)))
+e2e:
+	@$(if $(SUITE),$(foreach suite,$(SUITE),$(PYTEST) --suite=$(suite);),$(PYTEST) --list -qqq)
+
+# Every other target is the name of a suite.
+.DEFAULT:
+	@$(PYTEST) --suite=$@
+
+# Everything that the parts of release-check would otherwise compile with Cargo.
+release-build: build
+	gateway/tests/e2e/upgrade/build
+	$(CARGO) test $(WORKSPACE) --no-run
+	gateway/package/portable
 
 release-check:
-	TESTED_PROFILE=$(OPTIMISED) CORTEN=$(if $(IS_NAMED),$(CORTEN)) .ci/release-check $(PART)
+	TESTED_PROFILE=$(OPTIMISED) CORTEN=$(call named,CORTEN) .ci/release-check $(PART)
 
-# Prerequisites
+# Scheduled checks
 
-needs:
-	@.ci/needs $(filter $(SUITES),$(MAKECMDGOALS) $(SUITE))
+advisories:
+	.ci/lint advisories
 
-tools: needs
+check-minimal: tools
+	$(CARGO) check --locked --package corten --no-default-features
+
+fuzz: tools
+	.ci/fuzz $(ARGS)
+
+# Without .ci/cargo, RocksDB's crate compiles RocksDB itself. A separate directory keeps the other builds valid.
+plain-cargo: tools
+	cargo build --locked --target-dir $(CARGO_TARGET_DIR)/plain
+	cargo test --locked --target-dir $(CARGO_TARGET_DIR)/plain --no-fail-fast
+
+# Make prints the command, and with it the seed.
+properties: tools
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test $(WORKSPACE) --no-fail-fast -- --include-ignored
+
+tools:
 	@bash .ci/tools
-
-tested: $(if $(IS_NAMED),needs,tools)
-	$(if $(IS_NAMED),,$(CARGO) build --workspace --locked --profile $(TESTED_PROFILE))

@@ -54,11 +54,10 @@ jobs:
         with:
           path: |
             target/rocksdb-*
-            target/tools/backends
+            target/tools/go
             target/tools/corten-*
-            target/tools/upstream-exporters
             ${{ matrix.part == 'rust' && 'target/debug' || '' }}
-          key: nightly-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Makefile', 'gateway/tests/e2e/suites.mk', '.ci/*', 'gateway/tests/e2e/*/build') }}
+          key: nightly-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Makefile', '.ci/*', 'gateway/tests/e2e/harness/programs.py') }}
       - uses: actions/download-artifact@v5
         with:
           name: binaries

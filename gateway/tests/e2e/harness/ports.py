@@ -46,3 +46,7 @@ def free_ports(count: int) -> list[int]:
             udp.bind(("127.0.0.1", port))
             ports.append(port)
     return ports
+
+
+def free_port() -> int:
+    return free_ports(1)[0]
