@@ -5,7 +5,13 @@ import os
 import pytest
 
 from e2e.harness import REPOSITORY, Tool, launch
-from e2e.harness.programs import E2E, PROMETHEUS_3, VICTORIA_LOGS, VICTORIA_LOGS_MODULE, VICTORIA_METRICS_MODULE
+from e2e.harness.programs import (
+    E2E,
+    PROMETHEUS_3,
+    VICTORIA_LOGS,
+    VICTORIA_LOGS_MODULE,
+    VICTORIA_METRICS_MODULE,
+)
 from e2e.harness.tools import OPTIMISED_GO
 
 pytestmark = [pytest.mark.optimised, pytest.mark.timeout(0)]
