@@ -1,123 +1,88 @@
-"""Runs a private Docker engine whose containers run programs from this machine.
+"""Runs a private Docker engine whose containers run programs from this host.
 
 It writes only to a temporary directory and does not change the network. Each image consists of a program and its
-libraries, so nothing is downloaded.
+libraries, so nothing is downloaded. A suite that uses it needs "root" and "dockerd".
 """
 
+import contextlib
 import http.client
 import io
 import json
-import os
-import shutil
 import socket
 import subprocess
 import tarfile
-import time
-from typing import IO
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 
-PATIENCE = 60  # seconds
-
-
-class CannotStart(Exception):
-    """The engine cannot run on this machine."""
+from .process import run
+from .testbed import Testbed
+from .waiting import wait_until
 
 
-class Connection(http.client.HTTPConnection):
-    """An HTTP connection to the engine's socket."""
-
-    def __init__(self, path: str) -> None:
-        super().__init__("engine", timeout=30)
-        self.path = path
-
-    def connect(self) -> None:
-        """Connects to the socket."""
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.connect(self.path)
+class EngineError(Exception):
+    """The engine or a container cannot run on this host."""
 
 
 class Engine:
-    """A running engine."""
+    """Runs until the testbed ends. Its files are in `directory`, which defaults to that of the testbed."""
 
-    def __init__(self, folder: str, log: IO[str]) -> None:
-        if not shutil.which("dockerd"):
-            raise CannotStart("dockerd is missing (Debian's package docker.io)")
-        if os.getuid() != 0:
-            raise CannotStart("dockerd wants to be root")
-        self.socket = f"{folder}/docker.sock"
+    def __init__(self, testbed: Testbed, directory: Path | str | None = None) -> None:
+        directory = directory or testbed.directory
+        self.socket = f"{directory}/docker.sock"
         # This stays mounted after the engine exits and would prevent removing the directory.
-        self.namespace = f"{folder}/docker-exec/netns/default"
-        command = [
+        testbed.callback(run, "umount", f"{directory}/docker-exec/netns/default", check=False)
+        self.process = testbed.process(
             "dockerd",
             f"--host=unix://{self.socket}",
-            f"--data-root={folder}/docker",
-            f"--exec-root={folder}/docker-exec",
-            f"--pidfile={folder}/docker.pid",
+            f"--data-root={directory}/docker",
+            f"--exec-root={directory}/docker-exec",
+            f"--pidfile={directory}/docker.pid",
             "--bridge=none",
             "--iptables=false",
             "--ip6tables=false",
             "--storage-driver=vfs",
-        ]
-        self.running = subprocess.Popen(command, stdout=log, stderr=log)
-        for _ in range(PATIENCE * 10):
-            if self.running.poll() is not None:
-                log.flush()
-                with open(log.name, errors="replace") as file:
-                    said = [line for line in file if "failed" in line or "rror" in line]
-                raise CannotStart(f"dockerd ended: {(said or ['without a word'])[-1].strip()}")
-            try:
-                self.ask("GET", "/_ping")
-                return
-            except OSError:
-                time.sleep(0.1)
-        self.end()
-        raise CannotStart(f"dockerd did not answer within {PATIENCE} s")
+        )
+        testbed.callback(self.end)
+        wait_until(lambda: not self.process.is_running() or self.request("GET", "/_ping"), "dockerd responds")
+        if not self.process.is_running():
+            raise EngineError(f"dockerd exited: {self.process.output()[-500:]}")
 
-    def ask(self, method: str, path: str, body: str | bytes | None = None, kind: str = "application/json") -> bytes:
-        """Sends a request and returns the response."""
-        connection = Connection(self.socket)
-        connection.request(method, path, body, {"Content-Type": kind})
-        answer = connection.getresponse()
-        text = answer.read()
-        if answer.status >= 400:
-            raise CannotStart(f"{method} {path}: {answer.status} {text.decode(errors='replace')}")
-        return text
+    def request(self, method: str, path: str, body: str | bytes | None = None, kind: str = "application/json") -> bytes:
+        with contextlib.closing(http.client.HTTPConnection("engine")) as connection:
+            connection.sock = socket.socket(socket.AF_UNIX)
+            connection.sock.connect(self.socket)
+            connection.request(method, path, body, {"Content-Type": kind})
+            response = connection.getresponse()
+            content = response.read()
+        if response.status >= 400:
+            raise EngineError(f"{method} {path}: {response.status} {content.decode(errors='replace')}")
+        return content
 
     def run(
         self,
         program: str,
-        arguments: list[str],
-        labels: dict[str, str],
+        arguments: Sequence[str],
+        labels: Mapping[str, str],
         name: str = "check",
-        limits: dict[str, int] | None = None,
+        limits: Mapping[str, int] | None = None,
     ) -> None:
         """Runs a local program in a container on the host network."""
-        needed = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
-        files = [program] + [word for word in needed.split() if word.startswith("/")]
+        libraries = [word for word in run("ldd", program, check=False).stdout.split() if word.startswith("/")]
         image = io.BytesIO()
         with tarfile.open(fileobj=image, mode="w", dereference=True) as archive:
-            for file in files:
+            for file in program, *libraries:
                 archive.add(file)
-        self.ask("POST", f"/images/create?fromSrc=-&repo={name}&tag=1", image.getvalue(), "application/x-tar")
-        wish = {
-            "Image": f"{name}:1",
-            "Cmd": [program, *arguments],
-            "Labels": labels,
-            "HostConfig": {"NetworkMode": "host", **(limits or {})},
-        }
-        self.container = json.loads(self.ask("POST", f"/containers/create?name={name}", json.dumps(wish)))["Id"]
-        self.ask("POST", f"/containers/{self.container}/start")
+        self.request("POST", f"/images/create?fromSrc=-&repo={name}&tag=1", image.getvalue(), "application/x-tar")
+        host_config = {"NetworkMode": "host", **(limits or {})}
+        config = {"Image": f"{name}:1", "Cmd": [program, *arguments], "Labels": labels, "HostConfig": host_config}
+        self.container = json.loads(self.request("POST", f"/containers/create?name={name}", json.dumps(config)))["Id"]
+        self.request("POST", f"/containers/{self.container}/start")
 
     def stop(self) -> None:
         """Stops the container that was started last."""
-        self.ask("POST", f"/containers/{self.container}/stop?t=5")
+        self.request("POST", f"/containers/{self.container}/stop?t=5")
 
     def end(self) -> None:
-        """Stops the engine and its containers."""
-        if self.running.poll() is None:
-            self.running.terminate()
-            try:
-                self.running.wait(PATIENCE)
-            except subprocess.TimeoutExpired:
-                self.running.kill()
-                self.running.wait()
-        subprocess.run(["umount", self.namespace], stderr=subprocess.DEVNULL, check=False)
+        """Stops the engine with SIGTERM, because its containers would outlive a kill."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.process.stop(60)
