@@ -1,4 +1,4 @@
-//! Replaces a file atomically.
+//! Replaces a file atomically, and makes directory entries durable.
 
 use std::fs::File;
 use std::io;
@@ -26,6 +26,11 @@ pub fn replace_file(
     write(&mut file)?;
     file.sync_all()?;
     Ok(temporary.persist(path)?)
+}
+
+/// Fsyncs a directory, which makes its entries durable.
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use self::history::{ClockHistory, SAVE_INTERVAL_MS};
 pub use self::reading::ClockReading;
 use crate::atomic_file::replace_file;
-use crate::store::disk::sync_directory;
+use crate::atomic_file::sync_directory;
 
 const FILE_NAME: &str = "clock";
 

@@ -18,9 +18,7 @@ pub(crate) mod counts;
 pub(crate) mod cursors;
 pub(crate) mod dedup;
 pub(crate) mod dispatch;
-mod drain_credit;
 pub(crate) mod ledger;
-pub(crate) mod pool;
 pub(crate) mod state;
 pub(crate) mod tail;
 pub(crate) mod trim;
@@ -36,12 +34,12 @@ use crate::format::metadata::{
 };
 use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
-use crate::index::pool::Pool;
 use crate::index::state::QueueState;
-use crate::log::forecast::FullQueue;
 use crate::options::QueueLimits;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::load::LoadedMetadata;
+use crate::space::forecast::FullQueue;
+use crate::space::pool::Pool;
 
 /// A stream: its member queues, its last record, and how much of it has been deleted.
 #[derive(Debug, Default)]

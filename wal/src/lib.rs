@@ -30,7 +30,7 @@ pub mod offline;
 mod options;
 mod park_hook;
 mod recovery;
-mod shared_disk;
+mod space;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -42,10 +42,8 @@ pub use format::record::Record;
 pub use index::counts::Counts;
 pub use index::dedup::{Committed, RequestKey};
 pub use index::ledger::{Outcome, REASON_BYTES_MAX, REASONS_MAX};
-pub use index::pool::Pool;
 pub use lockstep::{enable_lockstep, spawn_blocking};
 pub use log::counter::PersistentCounter;
-pub use log::forecast::SpaceForecast;
 pub use log::linger::Urgency;
 pub use log::metrics::Latency;
 pub use log::queue::{Position, Queue, QueueSet};
@@ -59,4 +57,6 @@ pub use options::{
 pub use park_hook::on_thread_park;
 pub use recovery::Recovery;
 pub use recovery::corruption::Corruption;
-pub use shared_disk::{FreeSpace, GUARANTEED_BYTES, SharedDiskLimits};
+pub use space::forecast::SpaceForecast;
+pub use space::pool::Pool;
+pub use space::shared_disk::{FreeSpace, GUARANTEED_BYTES, SharedDiskLimits};

@@ -1,27 +1,19 @@
 //! Opens the WAL, commits to it and closes it.
 
 pub(crate) mod appender;
-mod cap;
 pub(crate) mod cleaner;
 pub(crate) mod counter;
-pub(crate) mod eviction;
-mod expendable;
-pub(crate) mod fair_share;
 pub(crate) mod fetch;
-pub(crate) mod forecast;
 pub(crate) mod group;
 pub(crate) mod linger;
 pub(crate) mod manage;
 pub(crate) mod metrics;
 pub(crate) mod queue;
 pub(crate) mod reader;
-mod reclaim;
 pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
-mod shared_disk_admission;
 pub(crate) mod stats;
-mod store_space;
 pub(crate) mod sync_schedule;
 mod watermark_writer;
 pub(crate) mod writer;
@@ -44,7 +36,6 @@ use crate::format::record::{HEADER, LARGE, Record, UnsequencedRecord};
 use crate::format::{segment, version};
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::ReadRange;
-use crate::index::pool::Pool;
 use crate::log::cleaner::CleanerThread;
 use crate::log::counter::PersistentCounter;
 use crate::log::group::CommitSubmission;
@@ -56,9 +47,10 @@ use crate::log::stats::{QueueStats, WalStats};
 use crate::log::writer::{WalWriter, WriterJob};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
 use crate::recovery::{self, RecoveredWal, Recovery};
-use crate::shared_disk::{GUARANTEED_BYTES, SharedDiskLimits, SharedDiskSpace};
+use crate::space::disk;
+use crate::space::pool::Pool;
+use crate::space::shared_disk::{GUARANTEED_BYTES, SharedDiskLimits, SharedDiskSpace};
 use crate::store::RocksStore;
-use crate::store::disk;
 use crate::store::lock::DirectoryLock;
 
 /// Maximum length of a queue name in bytes. The name is also a metric label.

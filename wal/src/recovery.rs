@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::atomic_file::sync_directory;
 use crate::clock::AgeClock;
 use crate::error::OpenError;
 use crate::format::frame::AtomicWriteBatch;
@@ -41,7 +42,6 @@ use crate::options::Options;
 use crate::recovery::corruption::Corruption;
 use crate::recovery::replay::ReplayResult;
 use crate::recovery::salvage::SalvagedData;
-use crate::store::disk::sync_directory;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::lock::{DirectoryLock, LockError};
 use crate::store::manifest_watermark::ManifestWatermark;

@@ -10,17 +10,14 @@
 pub(crate) mod buffer;
 pub(crate) mod checkpoint;
 mod counter_backup;
-pub(crate) mod disk;
 pub(crate) mod files;
 pub(crate) mod high_watermark;
 pub(crate) mod identity;
 pub(crate) mod lock;
 pub(crate) mod manifest_watermark;
 pub(crate) mod metadata_backup;
-pub(crate) mod mounts;
 pub(crate) mod read_watermark;
 pub(crate) mod scan;
-mod space_plan;
 pub(crate) mod tuning;
 
 use std::collections::{BTreeMap, BTreeSet};

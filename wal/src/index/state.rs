@@ -10,12 +10,12 @@ use crate::format::metadata::QueueProgress;
 use crate::format::record::StoredRecord;
 use crate::index::counts::Counts;
 use crate::index::cursors::{StreamCursor, StreamCursors};
-use crate::index::drain_credit::DrainCredit;
 use crate::index::ledger::{Outcome, QueueLedger};
-use crate::index::pool::Pool;
 use crate::index::tail::TailCache;
 use crate::index::window::{AckWindow, AckedRange, CORRUPT_REASON, SequenceStatus, WindowSlot};
 use crate::options::{Policy, QueueLimits};
+use crate::space::drain_credit::DrainCredit;
+use crate::space::pool::Pool;
 
 /// Limits the size of the progress, which is written with every commit.
 const SAVED_RANGES_MAX: usize = 256;

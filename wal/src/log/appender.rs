@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::{fs, io};
 
+use crate::atomic_file::sync_directory;
 use crate::format::frame::AtomicWriteBatch;
 use crate::format::frame::{FrameHeader, FrameLayout};
 use crate::format::segment::{self, SegmentName, SegmentWriter};
@@ -24,7 +25,6 @@ use crate::log::shared::SharedState;
 use crate::options::{Options, SEGMENTS};
 use crate::recovery::replay::{ReplayResult, ValidSegment};
 use crate::store::checkpoint;
-use crate::store::disk::sync_directory;
 use crate::store::{RocksStore, StoreError};
 
 /// The capacity of the copy buffer that is retained between frames.

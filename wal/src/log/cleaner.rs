@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::log::cap::check_caps;
-use crate::log::reclaim::reclaim_disk_space;
 use crate::log::shared::SharedState;
 use crate::log::sync_schedule::SyncSchedule;
 use crate::log::writer::WriterJob;
 use crate::park_hook::run_park_hook;
 use crate::recovery;
-use crate::store::disk;
+use crate::space::cap::check_caps;
+use crate::space::disk;
+use crate::space::reclaim::reclaim_disk_space;
 use crate::store::metadata_backup::MetadataBackup;
 
 /// The interval between housekeeping rounds.

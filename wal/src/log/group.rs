@@ -15,15 +15,15 @@ use crate::format::record::{RecordKey, StoredRecord, UnsequencedRecord};
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::dedup::{Committed, RequestKey};
-use crate::index::pool::Pool;
 use crate::log::counter::PersistentCounter;
-use crate::log::fair_share::UsageByPool;
 use crate::log::linger::Urgency;
 use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
-use crate::log::store_space::MaintenanceReserve;
 use crate::options::{Options, Policy, QueueLimits};
-use crate::shared_disk::SharedDiskSpace;
+use crate::space::fair_share::UsageByPool;
+use crate::space::pool::Pool;
+use crate::space::shared_disk::SharedDiskSpace;
+use crate::space::store_space::MaintenanceReserve;
 
 /// One caller's commit.
 pub(crate) struct CommitSubmission {

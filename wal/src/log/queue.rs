@@ -12,13 +12,13 @@ use crate::format::record::{Record, RecordKey, StoredRecord, from_millis, to_mil
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::Outcome;
-use crate::index::pool::Pool;
 use crate::index::window::SequenceStatus;
 use crate::log::fetch;
 use crate::log::reader::Reader;
 use crate::log::shared::SharedState;
 use crate::log::stats::{self, QueueStats};
 use crate::options::QueueLimits;
+use crate::space::pool::Pool;
 
 /// The position of a record in its queue. Later records compare greater, and the default precedes
 /// all records.

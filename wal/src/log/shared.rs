@@ -17,9 +17,9 @@ use crate::log::metrics::WalMetrics;
 use crate::log::watermark_writer::PendingWatermarks;
 use crate::log::writer::WriterJob;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
-use crate::shared_disk::{SharedDiskLimits, SharedDiskSpace};
+use crate::space::disk::{self, DiskUsage};
+use crate::space::shared_disk::{SharedDiskLimits, SharedDiskSpace};
 use crate::store::RocksStore;
-use crate::store::disk::{self, DiskUsage};
 use crate::store::read_watermark::ReadWatermark;
 
 /// Polling interval while waiting for a reader to finish its chunk.

@@ -25,13 +25,13 @@ use crate::log::linger::{LingerDeadline, Urgency};
 use crate::log::metrics::WalMetrics;
 use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
-use crate::log::shared_disk_admission::EvictionSurplus;
 use crate::log::stats::QueueStats;
-use crate::log::store_space::StoreSpace;
 use crate::options::{COUNTS_DELAY, FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::park_hook::{PARK_INTERVAL, run_park_hook};
+use crate::space::disk::DiskSpace;
+use crate::space::shared_disk_admission::EvictionSurplus;
+use crate::space::store_space::StoreSpace;
 use crate::store::StoreError;
-use crate::store::disk::DiskSpace;
 use crate::store::high_watermark::HighWatermark;
 use crate::store::metadata_backup;
 
@@ -107,7 +107,7 @@ pub(crate) struct WalWriter {
     pub(crate) appender: SegmentAppender,
     pub(crate) deduplicator: Deduplicator,
     pub(crate) space: DiskSpace,
-    pub(super) store_space: StoreSpace,
+    pub(crate) store_space: StoreSpace,
     is_closing: bool,
     pub(crate) high_watermark: HighWatermark,
     pub(crate) trimmer: Trimmer,

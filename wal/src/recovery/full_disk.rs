@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::format::segment::{self, SegmentReader};
 use crate::options::Options;
 use crate::recovery::store_path;
-use crate::store::disk;
+use crate::space::disk;
 
 /// The space for RocksDB's manifest, options and info log.
 const OPEN_BYTES: u64 = 4 << 20;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::faults::SmallTmpfs;
 use super::{append, drain, folder, next, options};
-use crate::store::disk::read_usage;
+use crate::space::disk::read_usage;
 use crate::{
     CommitError, FreeSpace, GUARANTEED_BYTES, Outcome, Policy, Pool, Queue, QueueLimits,
     SharedDiskLimits, Wal,

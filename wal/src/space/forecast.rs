@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use crate::index::WalIndex;
-use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::log::Wal;
 use crate::log::group::CommitGroup;
 use crate::options::{Policy, QueueLimits};
+use crate::space::pool::Pool;
 
 /// The remaining space of a queue.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -101,7 +101,7 @@ impl Wal {
     /// its sibling grow. Unknown names only take space from the others.
     pub fn forecast(&self, growth: &[(String, f64)]) -> Vec<SpaceForecast> {
         let free = self.room().1;
-        let mut index = self.inner.shared.index();
+        let mut index = self.shared().index();
         let WalIndex {
             full_queues,
             queues,

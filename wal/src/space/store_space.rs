@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::log::shared::SharedState;
 use crate::log::writer::WalWriter;
 use crate::options::Options;
-use crate::shared_disk::GUARANTEED_BYTES;
+use crate::space::shared_disk::GUARANTEED_BYTES;
 use crate::store::RocksStore;
 use crate::store::files::FileKind;
 

@@ -12,15 +12,15 @@ use crate::format::record::StoredRecord;
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
-use crate::index::pool::Pool;
 use crate::index::state::QueueState;
-use crate::log::expendable::EvictionScope;
-use crate::log::fair_share::is_short_of_space;
 use crate::log::fetch;
-use crate::log::forecast::SpaceLimit;
 use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
 use crate::log::writer::WalWriter;
 use crate::options::{Policy, QueueLimits};
+use crate::space::expendable::EvictionScope;
+use crate::space::fair_share::is_short_of_space;
+use crate::space::forecast::SpaceLimit;
+use crate::space::pool::Pool;
 
 /// Minimum bytes dropped at once, so that a full queue is not read for every commit.
 const DROP_BYTES: u64 = 1 << 20;

@@ -12,13 +12,13 @@
 
 use crate::error::CommitError;
 use crate::index::WalIndex;
-use crate::index::pool::Pool;
-use crate::log::forecast::SpaceLimit;
 use crate::log::group::{CommitGroup, CommitSubmission};
 use crate::log::queue::{AdmissionMode, Queue};
 use crate::log::writer::WalWriter;
 use crate::options::Policy;
-use crate::shared_disk::SharedDiskSpace;
+use crate::space::forecast::SpaceLimit;
+use crate::space::pool::Pool;
+use crate::space::shared_disk::SharedDiskSpace;
 
 /// The allowances of all pools add up to the guaranteed bytes divided by this.
 const ALLOWANCE_DIVISOR: u64 = 4;

@@ -1,7 +1,5 @@
-//! File system helpers: free space, and durable directory entries.
+//! The file system's free space, and the reserve that the WAL leaves on it.
 
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::options::{MEMTABLE_BYTES_MIN, Options};
@@ -105,11 +103,6 @@ impl DiskSpace {
     pub(crate) fn wrote(&mut self, bytes: u64) {
         self.free = self.free.saturating_sub(bytes);
     }
-}
-
-/// Fsyncs a directory, which makes its entries durable.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 /// Free bytes above the reserve, if known.

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 
 use crate::index::WalIndex;
-use crate::index::pool::Pool;
 use crate::index::state::QueueState;
-use crate::log::fair_share::is_short_of_space;
 use crate::log::group::CommitGroup;
+use crate::space::fair_share::is_short_of_space;
+use crate::space::pool::Pool;
 
 /// The expendable records that a commit may evict.
 #[derive(Clone, Debug, Default)]

@@ -8,8 +8,8 @@ use crate::error::Error;
 use crate::format::record::RecordKey;
 use crate::index::WalIndex;
 use crate::log::shared::SharedState;
-use crate::log::store_space::StoreUsage;
 use crate::options::Options;
+use crate::space::store_space::StoreUsage;
 use crate::store::files::FileKind;
 use crate::store::{RocksStore, StoreError};
 

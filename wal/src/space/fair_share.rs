@@ -18,10 +18,10 @@ use std::sync::Weak;
 
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
-use crate::index::pool::Pool;
 use crate::index::state::QueueState;
 use crate::log::group::CommitGroup;
 use crate::options::Policy;
+use crate::space::pool::Pool;
 
 /// The fraction of a pool that its only queue leaves free for tenants that have not sent yet. The
 /// only pool leaves as much of the WAL for a destination that replaces it.

@@ -1,8 +1,8 @@
 //! The limits for a WAL whose file system has other users, and the space that they leave.
 
 use crate::options::Options;
-use crate::store::disk::DiskUsage;
-use crate::store::mounts::is_file_system_root;
+use crate::space::disk::DiskUsage;
+use crate::space::mounts::is_file_system_root;
 
 /// The bytes that the queues may hold in all, however little of the file system is free. Otherwise
 /// another process could stop all delivery by filling the disk to the limit.

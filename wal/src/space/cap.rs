@@ -5,9 +5,9 @@ use std::collections::{BinaryHeap, HashMap};
 
 use crate::index::WalIndex;
 use crate::index::counts::Counts;
-use crate::index::pool::Pool;
 use crate::log::shared::SharedState;
 use crate::log::writer::{WalWriter, WriterJob};
+use crate::space::pool::Pool;
 
 /// The capped queues of a pool may hold one part in this many of the WAL's capacity.
 const CAP_PART: u64 = 100;
