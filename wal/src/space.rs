@@ -1,9 +1,10 @@
 //! Decides which commits the WAL has space for, and which records it drops to make space.
 
+mod admission;
 pub(crate) mod cap;
 pub(crate) mod disk;
 pub(crate) mod drain_credit;
-pub(crate) mod eviction;
+mod eviction;
 mod expendable;
 pub(crate) mod fair_share;
 pub(crate) mod forecast;

@@ -1,14 +1,14 @@
 //! A group: the commits that are written with one fsync.
 //!
-//! Each commit is admitted or refused as a whole, based on the pending data and the group so far.
-//! The index changes only once the group is on disk, so a failed write leaves nothing to undo.
+//! Each commit is [admitted](crate::space) or refused as a whole, based on the pending data and the
+//! group so far. The index changes only once the group is on disk, so a failed write leaves nothing
+//! to undo.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::clock::AgeClock;
 use crate::error::CommitError;
 use crate::format::metadata::StreamHead;
 use crate::format::record::{RecordKey, StoredRecord, UnsequencedRecord};
@@ -19,9 +19,8 @@ use crate::log::counter::PersistentCounter;
 use crate::log::linger::Urgency;
 use crate::log::queue::{AdmissionMode, Queue, QueueSet};
 use crate::log::reservation::MemoryReservation;
-use crate::options::{Options, Policy, QueueLimits};
+use crate::options::Options;
 use crate::space::fair_share::UsageByPool;
-use crate::space::pool::Pool;
 use crate::space::shared_disk::SharedDiskSpace;
 use crate::space::store_space::MaintenanceReserve;
 
@@ -91,29 +90,14 @@ pub(crate) struct CommitGroup {
     /// Pending bytes of the whole WAL, including this group. Exact if there is a budget, and an
     /// upper bound otherwise.
     live_bytes: u64,
-    budget_bytes: Option<u64>,
+    pub(crate) budget_bytes: Option<u64>,
     /// Free disk space above the reserve, before this group is written.
     disk_bytes: u64,
     /// The space within the limits for a shared file system, before this group is written.
     pub(crate) shared_disk: Option<SharedDiskSpace>,
     /// See [`MaintenanceReserve::backlog_bytes_max`].
-    backlog_bytes_max: Option<u64>,
+    pub(crate) backlog_bytes_max: Option<u64>,
     pub(crate) usage: Option<UsageByPool>,
-}
-
-/// Why a commit does not fit.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum CommitRefusal {
-    /// Eviction cannot help.
-    Final(CommitError),
-    /// The queue was removed.
-    Removed { id: u32 },
-    /// A queue would exceed its limits by this much.
-    Queue { id: u32, over: Counts },
-    /// The WAL would exceed its budget by this many bytes.
-    Log { over: u64 },
-    /// A queue's fair share has no space for the commit.
-    Share { id: u32 },
 }
 
 impl CommitGroup {
@@ -218,148 +202,6 @@ impl CommitGroup {
 }
 
 impl WalIndex {
-    /// Checks whether a commit fits in addition to the group. The shares of the queues in
-    /// `compensated` are not checked, because older records were dropped in exchange.
-    pub(crate) fn admit(
-        &self,
-        group: &mut CommitGroup,
-        submission: &CommitSubmission,
-        compensated: &[u32],
-        clock: &AgeClock,
-    ) -> Result<(), CommitRefusal> {
-        let appends = &submission.appends;
-        let bytes = submission.bytes();
-        let mut requested: BTreeMap<u32, Counts> = BTreeMap::new();
-        // A share is always within the budget, so the budget only applies to queues without one.
-        let mut needs_budget = false;
-        for (queues, record) in appends {
-            for &Queue { id, admission, .. } in queues.queues() {
-                let queue = self.queue(id).ok_or(CommitRefusal::Removed { id })?;
-                needs_budget |= queue.share_pool().is_none();
-                match (admission, appends.len()) {
-                    (AdmissionMode::Unlimited, _) => {}
-                    // Most commits have one append, and need no totals.
-                    (_, 1) => self.admit_queue(id, record.counts(), group, clock)?,
-                    _ => *requested.entry(id).or_default() += record.counts(),
-                }
-            }
-        }
-
-        for (id, requested) in requested {
-            self.admit_queue(id, requested, group, clock)?;
-        }
-
-        let free = group.free_bytes();
-        for &Queue { id, admission, .. } in submission.queues() {
-            let is_exempt = admission == AdmissionMode::Unlimited || compensated.contains(&id);
-            let is_transfer = admission.is_transfer();
-            // Before any eviction, which would only add to the garbage.
-            if !is_exempt && !is_transfer && self.waits_for_maintenance(id, group) {
-                return Err(CommitRefusal::Final(CommitError::CompactionBehind));
-            }
-            if !is_exempt && !self.fits_share(id, bytes, is_transfer, free, group) {
-                return Err(CommitRefusal::Share { id });
-            }
-        }
-
-        let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
-            return Ok(());
-        };
-        if bytes > budget {
-            return Err(CommitRefusal::Final(CommitError::TooLarge {
-                limit: budget,
-            }));
-        }
-        match (group.live_bytes + bytes).saturating_sub(budget) {
-            0 => Ok(()),
-            excess => Err(CommitRefusal::Log { over: excess }),
-        }
-    }
-
-    /// Whether maintenance is behind, and the queue would add to a large backlog in its pool.
-    fn waits_for_maintenance(&self, id: u32, group: &mut CommitGroup) -> bool {
-        let (Some(limit), Some(queue)) = (group.backlog_bytes_max, self.queue(id)) else {
-            return false;
-        };
-        match (&queue.pool, &queue.expendable_in) {
-            (Some(pool), _) => self.usage(group).get(pool).pending.bytes > limit,
-            (None, Some(pool)) => self.expendable_bytes(Some(pool)) > limit,
-            (None, None) => false,
-        }
-    }
-
-    /// Checks the limits that were configured for a queue.
-    fn admit_queue(
-        &self,
-        id: u32,
-        requested: Counts,
-        group: &mut CommitGroup,
-        clock: &AgeClock,
-    ) -> Result<(), CommitRefusal> {
-        let Some(queue) = self.queue(id) else {
-            return Err(CommitRefusal::Removed { id });
-        };
-        let limits = queue.limits();
-        if limits == QueueLimits::default() {
-            return Ok(());
-        }
-
-        let sibling = self.stream_sibling(queue);
-        let pending = match &queue.pool {
-            Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
-                self.usage(group).get(pool).pending
-            }
-            _ => {
-                let pending_in = |(id, queue)| self.pending(queue) + group.added_to(id);
-                pending_in((id, queue)) + sibling.map(pending_in).unwrap_or_default()
-            }
-        };
-
-        let mut excess = Counts::default();
-        for (limit, requested, pending, excess) in [
-            (
-                limits.bytes,
-                requested.bytes,
-                pending.bytes,
-                &mut excess.bytes,
-            ),
-            (
-                limits.records,
-                requested.records,
-                pending.records,
-                &mut excess.records,
-            ),
-            (
-                limits.items,
-                requested.items,
-                pending.items,
-                &mut excess.items,
-            ),
-        ] {
-            let Some(limit) = limit else { continue };
-            *excess = match requested {
-                requested if requested <= limit => (pending + requested).saturating_sub(limit),
-                // Waiting for an empty queue instead would starve it behind smaller commits.
-                _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
-                _ => return Err(CommitRefusal::Final(CommitError::TooLarge { limit })),
-            };
-        }
-        if excess != Counts::default() {
-            return Err(CommitRefusal::Queue { id, over: excess });
-        }
-
-        let too_old = limits.age.is_some_and(|age| {
-            let oldest = [Some(queue), sibling.map(|(_, state)| state)].into_iter();
-            let oldest = oldest.flatten().filter_map(|queue| self.oldest(queue));
-            limits.policy == Policy::Refuse && oldest.map(|time| clock.age(time)).max() > Some(age)
-        });
-        if too_old {
-            let queue = queue.name.to_string();
-            return Err(CommitRefusal::Final(CommitError::QueueFull { queue }));
-        }
-        Ok(())
-    }
-
     /// Adds an admitted commit to the group, and assigns its sequence numbers.
     pub(crate) fn add_to_group(&mut self, group: &mut CommitGroup, submission: CommitSubmission) {
         for (queues, record) in submission.appends {

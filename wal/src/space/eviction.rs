@@ -14,7 +14,7 @@ use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
 use crate::index::state::QueueState;
 use crate::log::fetch;
-use crate::log::group::{CommitGroup, CommitRefusal, CommitSubmission};
+use crate::log::group::{CommitGroup, CommitSubmission};
 use crate::log::writer::WalWriter;
 use crate::options::{Policy, QueueLimits};
 use crate::space::expendable::EvictionScope;
@@ -106,55 +106,8 @@ impl WalIndex {
 }
 
 impl WalWriter {
-    /// Admits a commit, dropping other records first if necessary and allowed.
-    pub(crate) fn admit(
-        &mut self,
-        group: &mut CommitGroup,
-        submission: &CommitSubmission,
-    ) -> Result<(), CommitError> {
-        let bytes = submission.bytes();
-        let mut compensated = Vec::new();
-        loop {
-            let refusal =
-                match self
-                    .shared
-                    .index()
-                    .admit(group, submission, &compensated, &self.shared.clock)
-                {
-                    Ok(()) => break,
-                    Err(refusal) => refusal,
-                };
-
-            match refusal {
-                CommitRefusal::Final(error) => return Err(error),
-                CommitRefusal::Removed { id } => return Err(submission.removed(id)),
-                CommitRefusal::Queue { id, over: excess } => {
-                    let evicted = self.evict_for_limits(id, excess, submission.may_evict());
-                    self.shared.index().mark_full(id, SpaceLimit::Queue);
-                    evicted?;
-                }
-                CommitRefusal::Log { over: excess } => {
-                    self.evict_for_budget(excess, group, submission.can_retry())?;
-                }
-                // The file system reports freed space late, so the commit replaces the dropped
-                // records instead of being checked again, which would drop far too much.
-                CommitRefusal::Share { id } => {
-                    self.evict_for_share(id, bytes, group, submission)?;
-                    compensated.push(id);
-                }
-            }
-            group.measure(&self.shared.index());
-        }
-
-        // A commit that has replaced older records does not grow the WAL.
-        if !compensated.is_empty() {
-            return Ok(());
-        }
-        self.admit_on_shared_disk(group, submission)
-    }
-
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
-    fn evict_for_limits(
+    pub(super) fn evict_for_limits(
         &self,
         id: u32,
         excess: Counts,
@@ -177,7 +130,7 @@ impl WalWriter {
     }
 
     /// Makes space in a WAL that is over its budget.
-    fn evict_for_budget(
+    pub(super) fn evict_for_budget(
         &mut self,
         excess: u64,
         group: &mut CommitGroup,
@@ -213,7 +166,7 @@ impl WalWriter {
     /// Drops at least `bytes` for a queue whose share is used up: from an expendable queue, from an
     /// orphaned queue if the WAL is short of space and the commit cannot be retried, or from the
     /// queue's own destination if its policy allows that.
-    fn evict_for_share(
+    pub(super) fn evict_for_share(
         &mut self,
         id: u32,
         bytes: u64,
