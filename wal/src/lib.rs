@@ -15,7 +15,8 @@
 //! ```
 //!
 //! A record is stored once, in the *stream* of the set of queues that it goes to, with no
-//! per-destination references. See the `index` module.
+//! per-destination references. See the `index` module. The `space` module states when a commit is
+//! admitted.
 //!
 //! The crate is independent of telemetry formats.
 
