@@ -33,18 +33,20 @@ use super::{
     definition::ErasedArguments,
     engine::Nodes,
     export::ExportPublisher,
+    lints::{
+        overflow_flow::unprotected_overflows,
+        signal_flow::{SignalsById, unsupported_connections},
+        temporality_order::misplaced_temporality_processors,
+        tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
+        trace_logs::unsupported_trace_logs,
+        trace_routing::needless_trace_routing,
+    },
     metrics::EngineMetrics,
     module::{CustomComponentCatalogue, LocatedBlock, ModuleScope, ScopeKind, collect_blocks},
     node::GraphNode,
-    overflow_flow::unprotected_overflows,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
-    signal_flow::{SignalsById, unsupported_connections},
-    temporality_order::misplaced_temporality_processors,
-    tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
     test_mode::TestMode,
-    trace_logs::unsupported_trace_logs,
-    trace_routing::needless_trace_routing,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
 

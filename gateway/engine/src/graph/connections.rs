@@ -16,8 +16,8 @@ use syntax::{
 use super::{
     builder::exports_of,
     plan::{BlockKind, NodeReference, PlannedNode},
+    references::NodesById,
     scope::NodeScope,
-    tenant_flow::NodesById,
 };
 
 /// The exports through which a component receives data.

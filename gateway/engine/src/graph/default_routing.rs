@@ -9,7 +9,7 @@ use syntax::{Value, ast::Body};
 
 pub use self::identity::CONVERTED_HEADER;
 use self::identity::IdentityCheck;
-use super::{connections::Connections, plan::PlannedNode, temporality_order::is_routing_connector};
+use super::{connections::Connections, plan::PlannedNode, references::is_routing_connector};
 use crate::{
     batch::Signal,
     cluster::{RouteNeed, RoutePlan},

@@ -16,7 +16,7 @@ use crate::{
     graph::{
         connections::{Connections, nested_attributes},
         plan::{BlockKind, NodeReference, PlannedNode},
-        tenant_flow::NodesById,
+        references::NodesById,
     },
 };
 

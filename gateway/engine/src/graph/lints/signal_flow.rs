@@ -8,17 +8,18 @@ use std::{
 use protos::Signal;
 use syntax::Diagnostic;
 
-use super::{
+use super::trace_logs::declared_signals;
+use crate::graph::{
     InputSignals, UnsupportedSignal, connections::Connections, plan::PlannedNode,
-    temporality_order::is_routing_connector, trace_logs::declared_signals,
+    references::is_routing_connector,
 };
 
 /// The signals of the components whose arguments are known, by ID.
-pub(super) type SignalsById = HashMap<Arc<str>, InputSignals>;
+pub(in crate::graph) type SignalsById = HashMap<Arc<str>, InputSignals>;
 
 /// Returns a warning for each connection whose target does not accept the signal, or has no output
 /// for it.
-pub(super) fn unsupported_connections(
+pub(in crate::graph) fn unsupported_connections(
     nodes: &[&PlannedNode],
     connections: &Connections<'_>,
     signals: &SignalsById,

@@ -7,11 +7,13 @@ use std::{
 
 use syntax::{Diagnostic, Schema};
 
-use super::{
-    module::join,
-    plan::{BlockKind, PlannedNode},
+use crate::{
+    graph::{
+        plan::PlannedNode,
+        references::{NodesById, used_components},
+    },
+    tenancy::NamePatterns,
 };
-use crate::tenancy::NamePatterns;
 
 /// What a component does with the tenant of its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,9 +89,7 @@ impl TenantRole {
 }
 
 /// The roles of the components whose arguments are known, by ID.
-pub(super) type TenantRoles = HashMap<Arc<str>, TenantRole>;
-
-pub(super) type NodesById<'a> = HashMap<&'a str, &'a PlannedNode>;
+pub(in crate::graph) type TenantRoles = HashMap<Arc<str>, TenantRole>;
 
 /// The block's role is unknown during validation if its arguments come from a file.
 fn has_policy(nodes: &[&PlannedNode]) -> bool {
@@ -97,7 +97,10 @@ fn has_policy(nodes: &[&PlannedNode]) -> bool {
 }
 
 /// Returns a warning for each component whose data has no tenant although it appears to have one.
-pub(super) fn unassigned_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec<Diagnostic> {
+pub(in crate::graph) fn unassigned_tenants(
+    nodes: &[&PlannedNode],
+    roles: &TenantRoles,
+) -> Vec<Diagnostic> {
     let has_policy = has_policy(nodes);
     let requires_tenant = |id: &str| match roles.get("tenancy") {
         Some(TenantRole::Policy {
@@ -134,7 +137,10 @@ pub(super) fn unassigned_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) ->
 }
 
 /// Returns a warning for each exporter that receives data with a tenant and does not send one.
-pub(super) fn unsent_tenants(nodes: &[&PlannedNode], roles: &TenantRoles) -> Vec<Diagnostic> {
+pub(in crate::graph) fn unsent_tenants(
+    nodes: &[&PlannedNode],
+    roles: &TenantRoles,
+) -> Vec<Diagnostic> {
     let by_id: NodesById<'_> = nodes.iter().map(|node| (&*node.id, *node)).collect();
     let role = |node: &PlannedNode| roles.get(&node.id);
     let has_policy = has_policy(nodes);
@@ -178,54 +184,4 @@ fn unsent_tenant_warning(origin: &PlannedNode, exporter: &PlannedNode, remedy: &
     );
     let help = format!("help: {remedy}");
     Diagnostic::warning(&exporter.source, exporter.block.header(), message).with_note(help)
-}
-
-/// The components that a node references, directly or through the arguments and exports of modules.
-pub(super) fn used_components<'a>(
-    node: &PlannedNode,
-    nodes: &NodesById<'a>,
-) -> Vec<&'a PlannedNode> {
-    let mut visited = HashSet::new();
-    let mut components = Vec::new();
-    let mut pending = referenced_nodes(node, nodes);
-    while let Some(next) = pending.pop() {
-        if matches!(next.kind, BlockKind::Component(_)) {
-            components.push(next);
-        } else if visited.insert(&next.id) {
-            pending.extend(referenced_nodes(next, nodes));
-        }
-    }
-    components
-}
-
-/// The nodes whose values a node uses. Unlike [`PlannedNode::needs`], this keeps the arguments and
-/// exports of a module apart, because they can belong to different pipelines.
-fn referenced_nodes<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a PlannedNode> {
-    let (block, resolved, span) = match &node.kind {
-        BlockKind::Argument(Some(given)) => {
-            let mut attributes = given.at.block.body.attributes();
-            let Some(own) = attributes.find(|attribute| attribute.name.text == node.label()) else {
-                return Vec::new();
-            };
-            (&given.at.block, &given.references, own.value.span())
-        }
-        _ => (&node.block, &node.references, node.block.span),
-    };
-    let ids: HashMap<&str, &str> = resolved.iter().map(|to| (&*to.name, &*to.id)).collect();
-    let mut found = Vec::new();
-    for reference in syntax::references(&block.body) {
-        if !(span.start..span.end).contains(&reference.span.start) {
-            continue;
-        }
-        let parts: Vec<&str> = reference.parts.iter().map(|part| &*part.text).collect();
-        found.extend((1..=parts.len()).find_map(|length| {
-            let target = *nodes.get(*ids.get(&*parts[..length].join("."))?)?;
-            if !matches!(target.kind, BlockKind::Instance(_)) {
-                return Some(target);
-            }
-            let export = join(&target.id, &format!("export.{}", parts.get(length)?));
-            nodes.get(&*export).copied()
-        }));
-    }
-    found
 }

@@ -2,7 +2,7 @@
 
 use syntax::{Diagnostic, Value};
 
-use super::{InputSignals, connections::Connections, plan::PlannedNode};
+use crate::graph::{InputSignals, connections::Connections, plan::PlannedNode};
 
 const SAMPLER: &str = "otelcol.processor.tail_sampling";
 
@@ -21,7 +21,7 @@ pub(super) fn declared_signals(node: &PlannedNode) -> Option<InputSignals> {
 /// Returns an error for each sampler that accepts logs in a process with `kafka_log`, where the
 /// reader of a partition decides instead of the owner in the ring. `inherits_log` is true for a
 /// remote configuration whose local one has the block.
-pub(super) fn unsupported_trace_logs(
+pub(in crate::graph) fn unsupported_trace_logs(
     nodes: &[&PlannedNode],
     connections: &Connections<'_>,
     inherits_log: bool,

@@ -7,10 +7,10 @@ use syntax::{
     ast::{Block, Expr},
 };
 
-use super::{
+use super::temporality_order::may_be_clustered;
+use crate::graph::{
     plan::{BlockKind, PlannedNode},
-    temporality_order::may_be_clustered,
-    tenant_flow::{NodesById, used_components},
+    references::{NodesById, used_components},
 };
 
 const SAMPLER: &str = "otelcol.processor.tail_sampling";
@@ -18,7 +18,7 @@ const WHOLE_TRACE_COMPONENTS: [&str; 2] = ["otelcol.connector.servicegraph", SAM
 
 /// Returns a hint for each receiver that has no use for the default of `traces_by`. An explicit
 /// value gets none, because a component in another process may need it.
-pub(super) fn needless_trace_routing(nodes: &[&PlannedNode]) -> Vec<Diagnostic> {
+pub(in crate::graph) fn needless_trace_routing(nodes: &[&PlannedNode]) -> Vec<Diagnostic> {
     let by_id: NodesById<'_> = nodes.iter().map(|node| (&*node.id, *node)).collect();
     nodes
         .iter()

@@ -12,10 +12,10 @@ use protos::Signal;
 use syntax::Diagnostic;
 
 use self::protection::{Protection, find_protections};
-use super::{
+use super::trace_logs::OTHER_LOGS_ARGUMENT;
+use crate::graph::{
     connections::{Connections, OutputArgument},
     plan::PlannedNode,
-    trace_logs::OTHER_LOGS_ARGUMENT,
 };
 
 /// The argument of `stage.budget` and `otelcol.processor.log_budget`.
@@ -33,7 +33,7 @@ struct DividedLogs<'c, 'a> {
 
 /// Returns a warning for each component after a budget or a sampler whose protection the other
 /// output can bypass.
-pub(super) fn unprotected_overflows<'a>(
+pub(in crate::graph) fn unprotected_overflows<'a>(
     nodes: &[&'a PlannedNode],
     connections: &Connections<'a>,
 ) -> Vec<Diagnostic> {

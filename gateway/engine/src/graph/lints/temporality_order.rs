@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use syntax::{Diagnostic, ast::Expr};
 
-use super::{
+use crate::graph::{
     plan::PlannedNode,
-    tenant_flow::{NodesById, used_components},
+    references::{NodesById, is_routing_connector, used_components},
 };
 
 /// Its output lacks the ring keys by which state moves.
@@ -19,7 +19,9 @@ const TEMPORALITY_PROCESSORS: [&str; 2] = [
 
 /// Returns a warning for each temporality processor that receives sharded series through an
 /// interval processor.
-pub(super) fn misplaced_temporality_processors(nodes: &[&PlannedNode]) -> Vec<Diagnostic> {
+pub(in crate::graph) fn misplaced_temporality_processors(
+    nodes: &[&PlannedNode],
+) -> Vec<Diagnostic> {
     let by_id: NodesById<'_> = nodes.iter().map(|node| (&*node.id, *node)).collect();
     let sources = nodes.iter().filter(|node| may_be_clustered(node));
     // Each with the ID of the interval processor that precedes it.
@@ -47,14 +49,6 @@ pub(super) fn misplaced_temporality_processors(nodes: &[&PlannedNode]) -> Vec<Di
         pending.extend(outputs.into_iter().map(|output| (output, interval)));
     }
     warnings
-}
-
-/// Whether a connector forwards its input, instead of deriving other data from it.
-pub(super) fn is_routing_connector(name: &str) -> bool {
-    matches!(
-        name,
-        "otelcol.connector.failover" | "otelcol.connector.forward" | "otelcol.connector.routing"
-    )
 }
 
 /// An expression counts as enabled, because it can have another value where the configuration runs.
