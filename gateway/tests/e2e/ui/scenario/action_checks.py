@@ -2,11 +2,11 @@
 
 import re
 
-from backends import OTLP
-from deployment import ClusterNode
-from plan import TENANTS
-from session import OperatorSession
-from tabs import BrowserTab, parse_count
+from e2e.ui.scenario.backends import OTLP
+from e2e.ui.scenario.deployment import ClusterNode
+from e2e.ui.scenario.plan import TENANTS
+from e2e.ui.scenario.session import OperatorSession
+from e2e.ui.scenario.tabs import BrowserTab, parse_count
 
 TENANT = TENANTS[0]
 CONFIRM = "//button[.='Confirm']"
@@ -48,7 +48,7 @@ def check_dead_letters(session: OperatorSession, tab: BrowserTab, node: ClusterN
     tab.screenshot("dead-letters")
     tab.double_submit(row("primary", first) + "//button[.='Delete permanently']")
     letters.remove(("primary", first))
-    session.expect("dead letters after Delete it", read_dead_letters(tab), sorted(letters))
+    assert read_dead_letters(tab) == sorted(letters), "dead letters after Delete it"
 
     # The page must list a letter that is rejected again, without a reload.
     tab.stop_refreshing()
@@ -64,7 +64,7 @@ def check_dead_letters(session: OperatorSession, tab: BrowserTab, node: ClusterN
     late = add_letters(session.phone if tab is session.desktop else session.desktop)
     tab.submit(head("primary") + "//button[.='Delete permanently']")
     letters.remove(("primary", second))
-    session.expect("dead letters after a late Delete all", read_dead_letters(tab), sorted(letters))
+    assert read_dead_letters(tab) == sorted(letters), "dead letters after a late Delete all"
 
     for backend in deployment.backends:
         backend.rejects_invalid_lines = False
@@ -109,7 +109,7 @@ def check_queue_actions(session: OperatorSession, tab: BrowserTab, node: Cluster
             tab.fill("[name=records]", str(len(shown)))
         tab.submit(f"//form[contains(@action, '/{operation}')]//button")
         items = parse_count(tab.text().partition("permanently deletes")[2])
-        session.expect(f"items that {operation} shows", items, sum(map(len, shown)))
+        assert items == sum(map(len, shown)), f"items that {operation} shows"
 
     for backend in deployment.backends:
         backend.failing_paths = {OTLP}
@@ -124,7 +124,7 @@ def check_queue_actions(session: OperatorSession, tab: BrowserTab, node: Cluster
     review("drop", records[10:])
     late = push_records(TENANT, 15)
     tab.submit(CONFIRM)
-    session.expect("items that drop reports", parse_count(tab.text(".done")), sum(map(len, records[10:])))
+    assert parse_count(tab.text(".done")) == sum(map(len, records[10:])), "items that drop reports"
 
     for backend in deployment.backends:
         backend.failing_paths = set()

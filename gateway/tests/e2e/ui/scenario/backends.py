@@ -5,12 +5,13 @@ import struct
 import threading
 from dataclasses import dataclass
 
-import wire
-from aggregation.servers import Prometheus, Testbed
-from ordinary_day.http_server import BackgroundServer, RequestHandler
-from plan import Labels, render_selector
+import cramjam
+
+from e2e.harness import Request, Response, Testbed, free_port, http, wire
+from e2e.ui.scenario.plan import Labels, render_selector
 
 REMOTE_WRITE, LOKI, OTLP = "/api/v1/write", "/loki/api/v1/push", "/v1/logs"
+PLAIN_TEXT = {"Content-Type": "text/plain"}
 STALENESS_MARKER = struct.pack("<BQ", 9, 0x7FF0000000000002)
 
 
@@ -35,7 +36,7 @@ def nested_fields(message: bytes, *numbers: int) -> list[bytes]:
 
 def decode_items(path: str, tenant: str, body: bytes) -> list[StoredItem]:
     items = []
-    for group in wire.fields(body if path == OTLP else wire.unsnap(body), 1):
+    for group in wire.fields(body if path == OTLP else bytes(cramjam.snappy.decompress_raw(body)), 1):
         if path == OTLP:
             labels = [("service_name", nested_fields(group, 1, 1, 2, 1)[0].decode())]
             contents = nested_fields(group, 2, 2, 5, 1)
@@ -50,19 +51,22 @@ def decode_items(path: str, tenant: str, body: bytes) -> list[StoredItem]:
     return items
 
 
-class Backend(BackgroundServer):
+class Backend:
     """Stores logs itself, and samples in a real Prometheus, which has no tenants and hides staleness markers."""
 
     def __init__(self, testbed: Testbed, name: str) -> None:
-        super().__init__(("127.0.0.1", 0), BackendHandler)
-        self.name = name
-        self.url = f"http://127.0.0.1:{self.server_port}"
-        self.prometheus = Prometheus(testbed, name)
+        self.name, address = name, f"127.0.0.1:{free_port()}"
+        self.prometheus_url = f"http://{address}"
+        (testbed.directory / f"{name}.yml").write_text("{}")
+        testbed.process(
+            "prometheus", f"--config.file={name}.yml", f"--storage.tsdb.path={name}", f"--web.listen-address={address}",
+            "--web.enable-remote-write-receiver", name=name, ready=f"{self.prometheus_url}/-/ready",
+        )  # fmt: skip
         self.failing_paths: set[str] = set()
         self.rejects_invalid_lines = True
         self.lock = threading.Lock()
         self.items: dict[str, set[StoredItem]] = {REMOTE_WRITE: set(), LOKI: set(), OTLP: set()}
-        self.start()
+        self.url = testbed.backend(self.store, keep_requests=False).url
 
     def stored(self, path: str) -> set[StoredItem]:
         with self.lock:
@@ -74,56 +78,40 @@ class Backend(BackgroundServer):
             item.content.split()[0].decode() for item in self.stored(OTLP) if item.content.startswith(prefix.encode())
         }
 
+    def query(self, query: str) -> list[dict]:
+        return http(f"{self.prometheus_url}/api/v1/query", params={"query": query}, timeout=60).json()["data"]["result"]
+
     def stored_series(self, search: Labels) -> list[Labels]:
-        return [series["metric"] for series in self.prometheus.query(render_selector(search))]
+        return [series["metric"] for series in self.query(render_selector(search))]
 
-    def outage_message(self, tenant: str) -> str:
-        return f"{self.name} is down for [{tenant}]"
-
-
-class BackendHandler(RequestHandler):
-    server: Backend
-
-    def do_POST(self) -> None:
-        backend, body, tenant = self.server, self.read_body(), self.headers.get("X-Scope-OrgID", "")
-        if len(body) < int(self.headers["Content-Length"]):
-            return
-        if self.path in backend.failing_paths:
-            self.respond(503, backend.outage_message(tenant).encode())
-            return
-        items = decode_items(self.path, tenant, body)
+    def store(self, request: Request) -> Response:
+        if request.path in self.failing_paths:
+            return Response(503, f"{self.name} is down for [{request.tenant}]", PLAIN_TEXT)
+        items = decode_items(request.path, request.tenant, request.body)
         invalid = [item.content for item in items if item.content.startswith(b"invalid-")]
-        if invalid and backend.rejects_invalid_lines:
-            self.respond(400, f"{backend.name} rejects {invalid[0].decode()}".encode())
-            return
-        status, response, _ = (
-            self.forward(backend.prometheus.port, body) if self.path == REMOTE_WRITE else (200, b"", "")
-        )
-        if status < 300:
-            with backend.lock:
-                backend.items[self.path].update(items)
-        self.respond(status, response, "application/x-protobuf" if status < 300 else "text/plain")
+        if invalid and self.rejects_invalid_lines:
+            return Response(400, f"{self.name} rejects {invalid[0].decode()}", PLAIN_TEXT)
+        if request.path == REMOTE_WRITE:
+            url, headers = self.prometheus_url + REMOTE_WRITE, dict(request.headers)
+            if not (response := http(url, request.body, headers=headers, check=False, timeout=60)).ok:
+                return Response(response.status_code, response.content, PLAIN_TEXT)
+        with self.lock:
+            self.items[request.path].update(items)
+        return Response(204 if request.path == REMOTE_WRITE else 200, b"", {"Content-Type": "application/x-protobuf"})
 
 
-class ScrapeTarget(BackgroundServer):
-    def __init__(self, series: list[Labels]) -> None:
-        super().__init__(("127.0.0.1", 0), TargetHandler)
-        self.address = f"127.0.0.1:{self.server_port}"
+class ScrapeTarget:
+    def __init__(self, testbed: Testbed, series: list[Labels]) -> None:
         self.lines = [
             labels["__name__"] + render_selector({name: labels[name] for name in labels.keys() - {"__name__"}})
             for labels in series
         ]
         # The node of each scrape.
         self.scrapers: list[str] = []
-        self.start()
+        self.address = testbed.backend(self.expose, keep_requests=False).address
 
-
-class TargetHandler(RequestHandler):
-    server: ScrapeTarget
-
-    def do_GET(self) -> None:
-        self.server.scrapers.append(self.headers["X-Node"])
-        value = len(self.server.scrapers)
-        self.respond(
-            200, "".join(f"{line} {value}\n" for line in self.server.lines).encode(), "text/plain; version=0.0.4"
-        )
+    def expose(self, request: Request) -> Response:
+        self.scrapers.append(request.headers["X-Node"])
+        value = len(self.scrapers)
+        text = "".join(f"{line} {value}\n" for line in self.lines)
+        return Response(200, text, {"Content-Type": "text/plain; version=0.0.4"})

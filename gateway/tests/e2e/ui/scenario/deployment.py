@@ -2,19 +2,20 @@
 
 import functools
 import itertools
-import json
 import string
-import subprocess
 import time
-import urllib.error
 from collections import Counter
 from pathlib import Path
-from typing import Any
 
-from aggregation.servers import Testbed, call, wait_until
-from backends import Backend, ScrapeTarget
-from plan import BACKENDS, TENANTS, Labels, ScenarioPlan, render_selector
-from ports import free_ports
+from e2e.harness import Cluster, Node, Testbed, http, wait_until
+from e2e.ui.scenario.backends import Backend, ScrapeTarget
+from e2e.ui.scenario.plan import (
+    BACKENDS,
+    TENANTS,
+    Labels,
+    ScenarioPlan,
+    render_selector,
+)
 
 MASK_BLOCK = r"""loki.process "mask" {
 	forward_to = [loki.write.both.receiver]
@@ -35,59 +36,36 @@ def render_target(target: Labels) -> str:
     return render_selector(labels)
 
 
-class ClusterNode:
-    def __init__(self, testbed: Testbed, name: str) -> None:
+class ClusterNode(Node):
+    def __init__(self, testbed: Testbed, name: str, config: Path) -> None:
+        # Live shows one node, so targets must not move.
+        options = {"flags": {"cluster.balance-interval": "0s"}, "environment": {"NODE": name}}
+        super().__init__(testbed.corten, testbed.directory / name, config, ports=["loki", "otlp"], **options)
         self.testbed = testbed
-        self.name = name
-        self.admin_port, self.peer_port, self.loki_port, self.otlp_port = free_ports(4)
-        self.address = f"127.0.0.1:{self.admin_port}"
-        self.url = f"http://{self.address}"
         # The log lines that this node has acknowledged, and those that it has refused, by tenant.
         self.accepted: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
 
-    def start(self, members: list["ClusterNode"]) -> None:
-        self.process = self.testbed.spawn(self.name, [
-            "env", f"NODE={self.name}", f"LOKI_PORT={self.loki_port}", f"OTLP_PORT={self.otlp_port}",
-            self.testbed.corten, "run", "config.alloy", f"--storage.path={self.name}",
-            f"--server.http.listen-addr={self.address}", "--cluster.enabled", "--cluster.key-file=key",
-            f"--cluster.node-name={self.name}", f"--cluster.listen-addr={self.address}",
-            f"--cluster.advertise-address={self.address}", f"--cluster.peer-listen-addr=127.0.0.1:{self.peer_port}",
-            f"--cluster.join-addresses={','.join(member.address for member in members)}",
-            "--cluster.balance-interval=0s",  # Live shows one node, so targets must not move.
-        ])  # fmt: skip
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def get_json(self, path: str) -> Any:
-        return json.loads(call(self.admin_port, path))
-
-    def command(self, *arguments: str) -> list[str]:
-        return [self.testbed.corten, *arguments, f"--server={self.address}"]
+    def cli(self, *arguments: str) -> list[object]:
+        return [self.binary, *arguments, f"--server={self.address}"]
 
     def push(self, port: int, path: str, tenant: str, body: object, line_count: int) -> bool:
         """Returns whether the node has accepted the request."""
-        try:
-            call(port, path, json.dumps(body).encode(), {"Content-Type": "application/json", "X-Scope-OrgID": tenant})
-        except urllib.error.HTTPError as error:
-            if error.code not in (429, 503):
-                raise
-            self.refused[tenant] += line_count
-            return False
-        self.accepted[tenant] += line_count
-        return True
+        headers = {"X-Scope-OrgID": tenant}
+        response = http(f"http://127.0.0.1:{port}{path}", json=body, headers=headers, check=False, timeout=60)
+        assert response.ok or response.status_code in (429, 503), response.text
+        (self.accepted if response.ok else self.refused)[tenant] += line_count
+        return response.ok
 
     def push_otlp(self, tenant: str, lines: list[str], service: str = "checkout") -> bool:
         resource = {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]}
         records = [{"body": {"stringValue": line}} for line in lines]
         body = {"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": records}]}]}
-        return self.push(self.otlp_port, "/v1/logs", tenant, body, len(lines))
+        return self.push(self.ports["otlp"], "/v1/logs", tenant, body, len(lines))
 
     def push_loki(self, tenant: str, entries: list[tuple[Labels, str]]) -> bool:
         streams = [{"stream": labels, "values": [[str(time.time_ns()), line]]} for labels, line in entries]
-        return self.push(self.loki_port, "/loki/api/v1/push", tenant, {"streams": streams}, len(entries))
+        return self.push(self.ports["loki"], "/loki/api/v1/push", tenant, {"streams": streams}, len(entries))
 
 
 class Deployment:
@@ -95,26 +73,26 @@ class Deployment:
         self.testbed = testbed
         self.plan = plan
         self.backends = [Backend(testbed, name) for name in BACKENDS]
-        self.targets = {target["pod"]: ScrapeTarget(plan.exposed_series(target)) for target in plan.targets}
+        self.targets = {it["pod"]: ScrapeTarget(testbed, plan.exposed_series(it)) for it in plan.targets}
         for target in plan.targets:
             target["instance"] = self.targets[target["pod"]].address
-        self.nodes = [ClusterNode(testbed, f"node-{letter}") for letter in "abc"]
+        self.config = testbed.directory / "config.alloy"
+        self.nodes = [testbed.adopt(ClusterNode(testbed, f"node-{it}", self.config), start=False) for it in "abc"]
         self.next_nodes = itertools.cycle(self.nodes)
         self.line_numbers = itertools.count()
         self.mask_block = MASK_BLOCK
         self.queue_bytes = "1GiB"
         self.is_scraping = False
 
-        (testbed.directory / "key").write_bytes(subprocess.check_output([testbed.corten, "cluster", "key"]))
         self.write_config()
-        for node in self.nodes:
-            node.start(self.nodes)
+        Cluster(self.nodes, testbed.directory / "key").start()
         self.wait_for_members()
 
     def wait_for_members(self) -> None:
-        wait_until("all nodes are active", lambda: all(
-            node.get_json("/api/v0/status").get("members") == {"active": 3, "all": 3} for node in self.nodes
-        ))  # fmt: skip
+        def members() -> list[dict[str, int]]:
+            return [node.request("/api/v0/status").json().get("members") for node in self.nodes]
+
+        wait_until(lambda: members() == [{"active": 3, "all": 3}] * 3, "all nodes are active", 180, details=members)
 
     def write_config(self) -> None:
         plan = self.plan
@@ -127,12 +105,12 @@ class Deployment:
             values[backend.name] = backend.url
             values[f"{backend.name}_rules"] = "".join(rule.render("write_relabel_config") for rule in rules)
         template = string.Template(Path(__file__).with_name("config.alloy").read_text())
-        (self.testbed.directory / "config.alloy").write_text(template.substitute(values))
+        self.config.write_text(template.substitute(values))
 
     def reload(self) -> None:
         self.write_config()
         for node in self.nodes:
-            call(node.admin_port, "/-/reload", b"")
+            node.request("/-/reload", method="POST", timeout=60)
 
     def new_lines(self, prefix: str, count: int) -> list[str]:
         return [f"{prefix}-{next(self.line_numbers)}" for _ in range(count)]
@@ -143,7 +121,7 @@ class Deployment:
             streams = [stream for stream in self.plan.streams if stream["team"] == tenant]
             entries = [(stream, f"line-{next(self.line_numbers)} password: hunter2") for stream in streams]
             node = next(self.next_nodes)
-            wait_until("the log streams are accepted", functools.partial(node.push_loki, tenant, entries))
+            wait_until(functools.partial(node.push_loki, tenant, entries), "the log streams are accepted", 180)
 
     def scraper_of(self, target: Labels) -> ClusterNode:
         return next(node for node in self.nodes if node.name == self.targets[target["pod"]].scrapers[-1])

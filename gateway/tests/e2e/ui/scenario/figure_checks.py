@@ -2,17 +2,24 @@
 
 import csv
 import re
-import subprocess
-import urllib.parse
 from collections import Counter
 from collections.abc import Callable
 
-from aggregation.servers import call
-from backends import LOKI, OTLP, REMOTE_WRITE, STALENESS_MARKER, Backend, StoredItem
-from deployment import ClusterNode, Deployment
-from plan import TENANTS
-from session import OperatorSession
-from tabs import BrowserTab, TableRow, parse_count, parse_quantity
+from requests.utils import quote
+
+from e2e.harness import run, wait_until
+from e2e.ui.scenario.backends import (
+    LOKI,
+    OTLP,
+    REMOTE_WRITE,
+    STALENESS_MARKER,
+    Backend,
+    StoredItem,
+)
+from e2e.ui.scenario.deployment import ClusterNode, Deployment
+from e2e.ui.scenario.plan import TENANTS
+from e2e.ui.scenario.session import OperatorSession
+from e2e.ui.scenario.tabs import BrowserTab, TableRow, parse_count, parse_quantity
 
 # An estimate may differ by this fraction, unless the page marks it as resting on too few batches.
 ESTIMATE_TOLERANCE = 0.5
@@ -28,20 +35,16 @@ def stored_by_destination(deployment: Deployment) -> dict[str, set[StoredItem]]:
 
 
 def run_status(node: ClusterNode, *flags: str) -> str:
-    return subprocess.run(node.command("status", *flags), capture_output=True, text=True, check=False).stdout
+    return run(*node.cli("status", *flags), check=False).stdout
 
 
 def run_top(node: ClusterNode, *flags: str) -> str:
     """Returns the first screen."""
-    with subprocess.Popen(node.command("top", *flags), stdout=subprocess.PIPE, text=True) as top:
-        assert top.stdout
-        lines = []
-        for line in top.stdout:
-            lines.append(line)
-            if re.match(r"[\d.]+ \w+ queued on disk", line):
-                break
-        top.kill()
-    return "".join(lines)
+    top = node.testbed.process(*node.cli("top", *flags), name="top")
+    first_screen = re.compile(r"(?ms).*?^[\d.]+ \w+ queued on disk.*?\n")
+    match = wait_until(lambda: first_screen.match(top.output()), "corten top prints a screen", details=top.output)
+    top.kill()
+    return match[0]
 
 
 def check_delivery_totals(session: OperatorSession, tab: BrowserTab) -> None:
@@ -79,9 +82,9 @@ def check_prometheus_samples(session: OperatorSession) -> None:
 
     def compare(backend: Backend) -> tuple[object, object]:
         recorded = [item for item in backend.stored(REMOTE_WRITE) if not item.content.startswith(STALENESS_MARKER)]
-        series = backend.prometheus.samples('{team!=""}')
+        series = backend.query('{team!=""}[2h]')
         return Counter((item.tenant, item.labels) for item in recorded), {
-            (labels["team"], frozenset(labels.items())): len(samples) for labels, samples in series
+            (it["metric"]["team"], frozenset(it["metric"].items())): len(it["values"]) for it in series
         }
 
     for backend in session.deployment.backends:
@@ -102,7 +105,7 @@ def check_cost(session: OperatorSession) -> None:
     deployment = session.deployment
 
     def compare(tab: BrowserTab, destination: str) -> tuple[object, object]:
-        tab.visit(f"{deployment.nodes[2].url}/cost?{urllib.parse.urlencode({'destination': destination})}")
+        tab.visit(f"{deployment.nodes[2].url}/cost?destination={quote(destination)}")
         tables, stored = dict(tab.tables()), stored_by_destination(deployment)
         items = stored[destination]
         expected = {
@@ -138,14 +141,14 @@ def check_tenants(session: OperatorSession, tab: BrowserTab, live_nodes: list[Cl
         return {row["Tenant"]: (parse_count(row["Log records"]), parse_count(row["Refused items"])) for row in rows}
 
     def read_json() -> dict[str, tuple[int, int]]:
-        tenants = node.get_json("/api/v0/tenants")["tenants"]
+        tenants = node.request("/api/v0/tenants").json()["tenants"]
         return {
             name: (it.get("logs", {}).get("items", 0), sum(it.get("refused", {}).values()))
             for name, it in tenants.items()
         }
 
     def read_csv() -> dict[str, tuple[int, int]]:
-        rows = csv.DictReader(call(node.admin_port, "/api/v0/tenants.csv").splitlines())
+        rows = csv.DictReader(node.request("/api/v0/tenants.csv").text.splitlines())
         return {row["tenant"]: (int(row["logs_items"]), int(row["refused_items"])) for row in rows}
 
     def compare(read: Callable[[], dict[str, tuple[int, int]]]) -> tuple[object, object]:

@@ -4,17 +4,16 @@ import math
 import os
 import re
 import time
-import urllib.error
 from collections import Counter
 from collections.abc import Callable
 
-from aggregation.servers import call, wait_until
-from backends import LOKI, OTLP
-from deployment import ClusterNode
-from figure_checks import check_tenants, run_status, run_top
-from plan import TENANTS
-from session import OperatorSession
-from tabs import BrowserTab, TableRow, parse_count, parse_quantity
+from e2e.harness import wait_until
+from e2e.ui.scenario.backends import LOKI, OTLP
+from e2e.ui.scenario.deployment import ClusterNode
+from e2e.ui.scenario.figure_checks import check_tenants, run_status, run_top
+from e2e.ui.scenario.plan import TENANTS
+from e2e.ui.scenario.session import OperatorSession
+from e2e.ui.scenario.tabs import BrowserTab, TableRow, parse_count, parse_quantity
 
 QUEUE_BYTES = 256 * 1024
 SECONDARY = "otelcol.exporter.otlphttp.secondary"
@@ -47,8 +46,8 @@ def read_forecasts(tab: BrowserTab, node: ClusterNode) -> dict[str, tuple[float,
         "corten status": "".join(re.findall(r"outage of ([^,\n]*)", run_status(node))),
         "corten top": "".join(re.findall(r"outage of ([^,\n]*)", run_top(node))),
     }
-    pattern = rf'^corten_queue_time_to_full_seconds{{.*{SECONDARY}".*"{TENANTS[0]}".*}} (\S+)$'
-    seconds = float(re.findall(pattern, call(node.admin_port, "/metrics"), re.MULTILINE)[0])
+    samples = node.samples("corten_queue_time_to_full_seconds")
+    seconds = next(it.value for it in samples if {SECONDARY, TENANTS[0]} <= set(it.labels.values()))
     return {"metric": (seconds, seconds)} | {place: parse_time_range(text) for place, text in texts.items()}
 
 
@@ -63,7 +62,7 @@ def check_outage(session: OperatorSession) -> None:
     session.phone.click("//table[contains(@class, 'accounts')]//td[2]", 2)
 
     primary.failing_paths, secondary.failing_paths = {LOKI}, {LOKI, OTLP}
-    call(second.admin_port, f"/api/v0/queues/pause?component={SECONDARY}", b"")
+    second.request(f"/api/v0/queues/pause?component={SECONDARY}", method="POST")
     for node, tenant in [(first, TENANTS[0]), (first, TENANTS[1]), (second, TENANTS[0])]:
         lines = deployment.new_lines("outage", deployment.plan.random.randint(10, 99))
         assert node.push_otlp(tenant, lines)
@@ -174,7 +173,7 @@ def check_forecast(session: OperatorSession, node: ClusterNode) -> None:
         return (accepted, forecasts), ([False, False], dict.fromkeys(forecasts, (0, 0)))
 
     for tenant in TENANTS:
-        session.expect(f"{tenant} is refused at its limit", all(push(tenant) for _ in range(100)), False)
+        assert not all(push(tenant) for _ in range(100))
     session.expect_eventually("forecast of a full queue", compare_full)
     tab.screenshot("full-overview")
 
@@ -193,41 +192,36 @@ def check_killed_node(session: OperatorSession) -> None:
     node = survivors[0]
 
     def read_csv_error() -> tuple[int, str]:
-        try:
-            return 200, call(node.admin_port, "/api/v0/tenants.csv")
-        except urllib.error.HTTPError as error:
-            return error.code, error.read().decode()
+        response = node.request("/api/v0/tenants.csv", check=False, timeout=60)
+        return response.status_code, response.text
+
+    def known_peers() -> set[str]:
+        return {peer["name"] for it in survivors for peer in it.request("/api/v0/cluster").json()["peers"]}
 
     watcher.visit(killed.url)
     killed.kill()
-    session.expect("CSV just after the kill", read_csv_error()[0], 503)
-    wait_until("the cluster has removed the node", lambda: all(
-        killed.name not in [peer["name"] for peer in it.get_json("/api/v0/cluster")["peers"]] for it in survivors
-    ))  # fmt: skip
+    assert read_csv_error()[0] == 503, "CSV just after the kill"
+    wait_until(lambda: killed.name not in known_peers(), "the cluster has removed the node", 180)
 
     for path in ["/", "/queues", "/cost", "/tenants", "/graph", "/missing?q=up"]:
         tab.visit(node.url + path)
-        session.expect(f"{path} names the killed node", killed.name in tab.text("p.error"), True)
+        assert killed.name in tab.text("p.error"), path
         tab.screenshot("killed-" + (re.sub(r"\?.*|/", "", path) or "overview"))
     status, body = read_csv_error()
-    session.expect("CSV without the node", (status, killed.name in body), (503, True))
-    session.expect("JSON without the node", node.get_json("/api/v0/tenants")["unreachable_nodes"], [killed.name])
+    assert (status, killed.name in body) == (503, True), "CSV without the node"
+    assert node.request("/api/v0/tenants").json()["unreachable_nodes"] == [killed.name], "JSON without the node"
     for run in [run_status, run_top]:
-        session.expect(
-            f"{run.__name__} without the node",
-            re.findall(r"totals without (.*)\.", run(node, "--cluster")),
-            [killed.name],
-        )
+        assert re.findall(r"totals without (.*)\.", run(node, "--cluster")) == [killed.name]
 
     check_tenants(session, tab, survivors)
     tab.visit(f"{node.url}/clustering")
-    session.expect("the killed node has a row", killed.name in tab.text("tbody"), True)
+    assert killed.name in tab.text("tbody")
     tab.screenshot("killed-cluster")
     watcher.call("Page.bringToFront")
     session.expect_text("a page of the killed node", lambda: watcher.text(".stale"), "Out of date")
     watcher.screenshot("stale")
 
-    killed.start(deployment.nodes)
+    killed.start()
     deployment.wait_for_members()
     session.expect_eventually("the page after a restart", lambda: (watcher.texts(".stale"), []))
     session.expect_eventually("CSV after a restart", lambda: (read_csv_error()[0], 200))

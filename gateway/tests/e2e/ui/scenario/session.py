@@ -1,46 +1,43 @@
-"""What every check needs: the deployment, the browser tabs, and the list of failed comparisons."""
+"""The deployment and the browser tabs that every check uses."""
 
-import time
+import itertools
 from collections.abc import Callable
-from dataclasses import dataclass, field
 
-from deployment import Deployment
-from tabs import BrowserTab
+import pytest
 
-# In seconds. After a failure, later comparisons only add detail.
-TIMEOUT, TIMEOUT_AFTER_FAILURE = 90, 20
-
-# Returns what Corten shows, and what it should show.
-Comparison = Callable[..., tuple[object, object]]
+from e2e.harness import wait_until
+from e2e.ui.scenario.deployment import Deployment
+from e2e.ui.scenario.tabs import BrowserTab
 
 
-@dataclass
+def describe_difference(actual: object, expected: object) -> str:
+    if isinstance(actual, dict) and isinstance(expected, dict):
+        keys = [key for key in {**actual, **expected} if actual.get(key) != expected.get(key)][:10]
+        actual, expected = ({key: side.get(key) for key in keys} for side in (actual, expected))
+    elif isinstance(actual, set) and isinstance(expected, set):
+        actual, expected = list(actual - expected)[:10], list(expected - actual)[:10]
+    return f"got {actual}, expected {expected}"
+
+
 class OperatorSession:
-    deployment: Deployment
-    desktop: BrowserTab
-    phone: BrowserTab
-    comparison_count: int = 0
-    failures: list[str] = field(default_factory=list)
+    def __init__(self, deployment: Deployment, desktop: BrowserTab, phone: BrowserTab) -> None:
+        self.deployment, self.desktop, self.phone = deployment, desktop, phone
+        self.search_nodes = itertools.cycle(deployment.nodes)
 
-    def expect(self, subject: str, actual: object, expected: object) -> None:
-        self.comparison_count += 1
-        if actual == expected:
-            return
-        if isinstance(actual, dict) and isinstance(expected, dict):
-            keys = [key for key in {**actual, **expected} if actual.get(key) != expected.get(key)][:10]
-            actual, expected = ({key: side.get(key) for key in keys} for side in (actual, expected))
-        elif isinstance(actual, set) and isinstance(expected, set):
-            actual, expected = list(actual - expected)[:10], list(expected - actual)[:10]
-        self.failures.append(f"{subject}:\n  got      {actual}\n  expected {expected}")
-        print("FAILED", self.failures[-1], flush=True)
+    def expect_eventually(self, subject: str, compare: Callable[..., tuple], *arguments: object) -> None:
+        """Waits until `compare` returns two equal values: what Corten shows, and what it should show."""
+        sides = []
 
-    def expect_eventually(self, subject: str, compare: Comparison, *arguments: object) -> None:
-        deadline = time.monotonic() + (TIMEOUT_AFTER_FAILURE if self.failures else TIMEOUT)
-        actual, expected = compare(*arguments)
-        while actual != expected and time.monotonic() < deadline:
-            time.sleep(0.5)
-            actual, expected = compare(*arguments)
-        self.expect(subject, actual, expected)
+        def is_equal() -> bool:
+            try:
+                sides[:] = compare(*arguments)
+            except OSError as error:
+                pytest.fail(f"a request for {subject} failed: {error}")
+            return sides[0] == sides[1]
+
+        wait_until(
+            is_equal, f"this is correct: {subject}", 90, interval=0.5, details=lambda: describe_difference(*sides)
+        )
 
     def expect_text(self, subject: str, read: Callable[[], str], *parts: str) -> None:
         """Waits until one result of `read` contains all the parts."""

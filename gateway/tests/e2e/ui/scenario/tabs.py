@@ -2,9 +2,8 @@
 
 import json
 import re
-from pathlib import Path
 
-from browser import Browser, Page
+from e2e.ui.browser import Browser, Page
 
 # The cells of the tables that match a selector, by column. A cell that spans rows is repeated in each.
 READ_TABLES = """(selector) => [...document.querySelectorAll(selector)].map((table) => {
@@ -43,13 +42,11 @@ def parse_quantity(text: str) -> float:
 
 
 class BrowserTab(Page):
-    def __init__(self, browser: Browser, name: str, width: int, screenshots: Path | None) -> None:
+    def __init__(self, browser: Browser, name: str, width: int) -> None:
         super().__init__(browser)
         self.name = name
         self.width = width
-        self.screenshots = screenshots
-        self.layout_faults: set[str] = set()
-        self.show(width, 900)
+        self.set_screen(width)
         # A hidden tab does not refresh.
         self.call("Emulation.setFocusEmulationEnabled", enabled=True)
 
@@ -60,15 +57,11 @@ class BrowserTab(Page):
 
     def check_layout(self) -> None:
         path = self.run("location.pathname")
-        if self.run("document.documentElement.scrollWidth") > self.width:
-            self.layout_faults.add(f"{path} is wider than the {self.name}")
-        if backtick := re.search(r".*`.*", "\n".join(self.texts("main h1, main p:not(.line), main td:not(:has(pre))"))):
-            self.layout_faults.add(f"{path} shows a backtick: {backtick[0][:80]}")
+        assert self.run("document.documentElement.scrollWidth") <= self.width, f"{path} is wider than the {self.name}"
+        assert "`" not in self.text("main h1, main p:not(.line), main td:not(:has(pre))"), f"{path} shows a backtick"
 
     def screenshot(self, name: str) -> None:
-        if self.screenshots:
-            self.call("Page.bringToFront")
-            self.picture(self.screenshots / f"scenario-{name}-{self.name}.png")
+        super().screenshot(f"scenario-{name}-{self.name}")
 
     def texts(self, selector: str) -> list[str]:
         return self.run(f"[...document.querySelectorAll({json.dumps(selector)})].map((it) => it.textContent)")

@@ -3,12 +3,13 @@
 import itertools
 import re
 import subprocess
-import urllib.parse
 
-from aggregation.servers import wait_until
-from backends import LOKI, Backend
-from deployment import TOKEN, TOKEN_LABEL
-from plan import (
+from requests.utils import quote
+
+from e2e.harness import wait_until
+from e2e.ui.scenario.backends import LOKI, Backend
+from e2e.ui.scenario.deployment import TOKEN, TOKEN_LABEL, ClusterNode
+from e2e.ui.scenario.plan import (
     BACKENDS,
     BULK_METRIC,
     METRICS,
@@ -19,8 +20,8 @@ from plan import (
     follow_route,
     render_selector,
 )
-from session import OperatorSession
-from tabs import BrowserTab
+from e2e.ui.scenario.session import OperatorSession
+from e2e.ui.scenario.tabs import BrowserTab
 
 ARRIVES = "arrives"
 
@@ -34,9 +35,8 @@ def parse_verdict(text: str) -> Verdict:
     return ARRIVES if "It was seen at this destination" in text else text
 
 
-def search(session: OperatorSession, tab: BrowserTab, query: str) -> None:
-    node = session.deployment.nodes[session.comparison_count % 3]
-    tab.visit(f"{node.url}/missing?{urllib.parse.urlencode({'q': query})}")
+def search(node: ClusterNode, tab: BrowserTab, query: str) -> None:
+    tab.visit(f"{node.url}/missing?q={quote(query)}")
 
 
 def read_verdicts(tab: BrowserTab, signal: str, backend: Backend) -> set[Verdict]:
@@ -63,9 +63,10 @@ def check_stored_series(session: OperatorSession) -> None:
 
 def check_series_verdict(session: OperatorSession, tab: BrowserTab, series: Labels, names: list[str]) -> None:
     deployment, wanted = session.deployment, {name: series[name] for name in names}
+    node = next(session.search_nodes)
 
     def compare() -> tuple[object, object]:
-        search(session, tab, render_selector(wanted))
+        search(node, tab, render_selector(wanted))
         actual: dict[str, object] = {}
         expected: dict[str, object] = {}
         for backend in deployment.backends:
@@ -103,9 +104,9 @@ def check_series_verdicts(session: OperatorSession) -> None:
 def check_stream_verdicts(session: OperatorSession) -> None:
     deployment, tab = session.deployment, session.desktop
 
-    def compare(wanted: Labels) -> tuple[object, object]:
+    def compare(node: ClusterNode, wanted: Labels) -> tuple[object, object]:
         deployment.push_streams()
-        search(session, tab, render_selector(wanted))
+        search(node, tab, render_selector(wanted))
         causes = find_causes(deployment.plan.stream_route(), wanted, wanted)
         stored = [any(wanted.items() <= item.labels for item in it.stored(LOKI)) for it in deployment.backends]
         verdicts = [read_verdicts(tab, "logs", backend) for backend in deployment.backends]
@@ -114,26 +115,24 @@ def check_stream_verdicts(session: OperatorSession) -> None:
     # Each label of a dropped stream also occurs in one that arrives.
     for stream in deployment.plan.streams[:: len(TENANTS)]:
         wanted = {"app": stream["app"], "level": stream["level"]}
-        session.expect_eventually(f"verdict on {render_selector(wanted)}", compare, wanted)
+        session.expect_eventually(f"verdict on {render_selector(wanted)}", compare, next(session.search_nodes), wanted)
 
 
 def check_target_verdicts(session: OperatorSession) -> None:
     plan, tab = session.deployment.plan, session.desktop
     for target in plan.targets:
         if causes := find_causes(plan.target_route(), target, {}):
-            search(session, tab, target["instance"])
+            search(next(session.search_nodes), tab, target["instance"])
             scrapers = session.deployment.targets[target["pod"]].scrapers
-            session.expect(
-                f"verdict on {target['pod']}", ({parse_verdict(tab.text("h1:not(main > h1)"))}, scrapers), (causes, [])
-            )
-            session.expect("a token is shown", TOKEN in tab.text(), False)
+            assert ({parse_verdict(tab.text("h1:not(main > h1)"))}, scrapers) == (causes, [])
+            assert TOKEN not in tab.text()
 
-    search(session, tab, render_selector({"__param_module": plan.largest["pod"]}))
-    session.expect("a scraped target is reported as unscraped", "not been scraped" in tab.text(".verdict"), False)
+    search(next(session.search_nodes), tab, render_selector({"__param_module": plan.largest["pod"]}))
+    assert "not been scraped" not in tab.text(".verdict")
     # A search that matches hidden values would reveal them one character at a time.
     for query in [TOKEN[:-1], f'{{{TOKEN_LABEL}=~"{TOKEN[:-1]}."}}']:
-        search(session, tab, query)
-        session.expect(f"targets that {query} finds", "pod=" in tab.text(), False)
+        search(next(session.search_nodes), tab, query)
+        assert "pod=" not in tab.text()
 
     # The allowlist of metric names would drop all of these, but never receives them.
     for query in [
@@ -143,10 +142,8 @@ def check_target_verdicts(session: OperatorSession) -> None:
         '{service_name="absent"}',
         "absent_total",
     ]:
-        search(session, tab, query)
-        session.expect(
-            f"verdict on {query}", (re.findall(r"Rule \d+ of \S+", tab.text()), is_shown_as_good(tab)), ([], False)
-        )
+        search(next(session.search_nodes), tab, query)
+        assert (re.findall(r"Rule \d+ of \S+", tab.text()), is_shown_as_good(tab)) == ([], False)
 
 
 def check_verdict_after_reload(session: OperatorSession) -> None:
@@ -162,9 +159,9 @@ def check_verdict_after_reload(session: OperatorSession) -> None:
     deployment.reload()
 
     def compare() -> tuple[object, object]:
-        search(session, session.desktop, render_selector(wanted))
+        search(next(session.search_nodes), session.desktop, render_selector(wanted))
         verdicts = [read_verdicts(session.desktop, "metrics", backend) for backend in deployment.backends]
-        session.expect("arrivals after a reload that drops the series", [it for it in verdicts if ARRIVES in it], [])
+        assert [it for it in verdicts if ARRIVES in it] == [], "arrivals after a reload that drops the series"
         return verdicts, [{("prometheus.relabel.trim", len(plan.series_rules))}] * 2
 
     session.expect_eventually("verdict after a reload", compare)
@@ -179,12 +176,8 @@ def check_live_samples(session: OperatorSession) -> None:
     deployment, plan, tab = session.deployment, session.deployment.plan, session.desktop
     node = deployment.scraper_of(plan.largest)
     last_sample = f'{METRICS[-1]}{{pod="{plan.largest["pod"]}"}}'
-    tap = subprocess.Popen(
-        node.command("tap", "prometheus.scrape.pods", "--count=1", f"--selector={last_sample}"),
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-    deployment.testbed.callback(tap.kill)
+    command = node.cli("tap", "prometheus.scrape.pods", "--count=1", f"--selector={last_sample}")
+    tap = deployment.testbed.process(*command, name="tap", stdout=subprocess.PIPE, text=True)
 
     def compare(metric: str, label: str, value: str) -> tuple[object, object]:
         shown = {(item.split()[0], *re.findall(r"pod=(\S+)", item)) for item in read_live_items(tab)}
@@ -195,18 +188,16 @@ def check_live_samples(session: OperatorSession) -> None:
     tab.fill("[name=label]", last_sample)
     session.expect_eventually(f"Live with {last_sample}", compare, METRICS[-1], "pod", plan.largest["pod"])
     tab.screenshot("live-samples")
-    printed = tap.communicate(timeout=90)[0]
-    session.expect(
-        "corten tap",
-        (re.findall(r"pod-\d+", printed), METRICS[-1] in printed, BULK_METRIC in printed),
-        ([plan.largest["pod"]], True, False),
-    )
+    printed = tap.popen.communicate(timeout=90)[0]
+    assert re.findall(r"pod-\d+", printed) == [plan.largest["pod"]]
+    assert METRICS[-1] in printed
+    assert BULK_METRIC not in printed
 
     tab.fill("[name=label]", "__name__=workers team=team-1")
     session.expect_eventually("Live with two labels", compare, "workers", "team", "team-1")
     tab.fill("[name=label]", '{pod="pod"}')
     session.expect_text("Live without a match", lambda: tab.text("#watched"), "Nothing in them matches")
-    session.expect("Live without a match", read_live_items(tab), [])
+    assert read_live_items(tab) == [], "Live without a match"
 
 
 def check_live_lines(session: OperatorSession) -> None:
@@ -239,5 +230,5 @@ def check_copied_block(session: OperatorSession) -> None:
     def stored_passwords() -> set[bytes]:
         return {item.content.split()[-1] for item in deployment.backends[0].stored(LOKI)}
 
-    wait_until("a line passes the copied block", lambda: stored_passwords() != {b"masked"})
-    session.expect("stored passwords", stored_passwords(), {b"masked", b"hidden"})
+    wait_until(lambda: stored_passwords() != {b"masked"}, "a line passes the copied block", 180)
+    assert stored_passwords() == {b"masked", b"hidden"}, "stored passwords"
