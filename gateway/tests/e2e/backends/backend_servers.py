@@ -1,12 +1,9 @@
-"""The real backends, and the nginx in front of one. All of them listen only on loopback."""
+"""The real backends, and the nginx in front of one. They listen only on loopback. Start them with `testbed.adopt`."""
 
 import json
-import urllib.parse
-import urllib.request
 
-from alloy.backends import CORTEX
-from ports import free_ports
-from prometheus.tier import TIMEOUT, Server, get, require
+from e2e.alloy.backends import CORTEX
+from e2e.harness import Process, free_port, free_ports, http, programs, wait_until
 
 NGINX = """
 daemon off;
@@ -42,15 +39,16 @@ http {
 """
 
 
-class Nginx(Server):
+class Nginx(Process):
     """A reverse proxy that counts requests and injects faults."""
 
     def __init__(self, directory, upstream):
-        self.directory = directory
-        [port] = free_ports(1)
+        self.directory, port = directory, free_port()
+        self.url = f"http://127.0.0.1:{port}"
         text = NGINX.replace("PORT", str(port)).replace("UPSTREAM", str(upstream)).replace("DIRECTORY", str(directory))
         (directory / "nginx.conf").write_text(text)
-        super().__init__(["nginx", "-e", "stderr", "-c", f"{directory}/nginx.conf"], port, directory / "nginx.log")
+        command = ["nginx", "-e", "stderr", "-c", directory / "nginx.conf"]
+        super().__init__(command, directory / "nginx.log", ready=f"{self.url}/-/ready")
 
     def set_fault(self, fault):
         """Replaces the fault with one that the configuration names, or with None."""
@@ -66,7 +64,7 @@ class Nginx(Server):
         return [int(status) for status, sender in requests if tenant in (None, sender)]
 
 
-class Backend(Server):
+class Backend(Process):
     """`count` returns the number of distinct samples or lines that are stored under a name."""
 
     ready_path = "/-/ready"
@@ -74,27 +72,20 @@ class Backend(Server):
     write_path = "/api/v1/write"
     otlp_path = "/api/v1/otlp"
 
-    def is_ready(self):
-        if self.process.poll() is not None:
-            raise AssertionError(f"{self.log.stem} exited with {self.process.returncode}: {self.log.read_text()}")
-        try:
-            get(self.port, self.ready_path)
-        except OSError:
-            return False
-        return True
+    def __init__(self, command, port, log, **options):
+        self.port, self.url = port, f"http://127.0.0.1:{port}"
+        super().__init__(command, log, ready=self.url + self.ready_path, **options)
 
     def query(self, path, tenant, parameters):
-        url = f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(parameters)}"
-        request = urllib.request.Request(url, headers={"X-Scope-OrgID": tenant, "AccountID": tenant})
-        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
-            return response.read().decode()
+        headers = {"X-Scope-OrgID": tenant, "AccountID": tenant}
+        return http(self.url + path, params=parameters, headers=headers, timeout=120).content.decode()
 
 
 class Prometheus(Backend):
     def __init__(self, directory):
-        [port] = free_ports(1)
+        port = free_port()
         command = [
-            "prometheus-3.14",
+            programs.PROMETHEUS_3.path,
             "--config.file=/dev/null",
             f"--storage.tsdb.path={directory}/tsdb",
             f"--web.listen-address=127.0.0.1:{port}",
@@ -118,12 +109,12 @@ class Cortex(Backend):
     write_path = "/api/v1/push"
 
     def __init__(self, directory):
-        http, grpc, gossip = free_ports(3)
+        port, grpc, gossip = free_ports(3)
         self.limits = directory / "limits.yaml"
         self.limits.write_text("{}")
-        (directory / "cortex.yaml").write_text(CORTEX.format(folder=directory, http=http, grpc=grpc))
+        (directory / "cortex.yaml").write_text(CORTEX.format(folder=directory, http=port, grpc=grpc))
         command = [
-            "cortex",
+            programs.CORTEX.path,
             f"-config.file={directory}/cortex.yaml",
             "-target=distributor,ingester,querier",
             f"-querier.store-gateway-addresses=127.0.0.1:{grpc}",
@@ -141,15 +132,15 @@ class Cortex(Backend):
             f"-memberlist.bind-port={gossip}",
             f"-memberlist.advertise-port={gossip}",
         ]
-        super().__init__(command, http, directory / "cortex.log")
+        super().__init__(command, port, directory / "cortex.log")
 
     def set_limits(self, limits):
         """Replaces the runtime configuration, and waits until it applies."""
-        before = get(self.port, "/runtime_config")
+        before = http(f"{self.url}/runtime_config").text
         draft = self.limits.with_suffix(".new")
         draft.write_text(json.dumps(limits))
         draft.replace(self.limits)
-        require("Cortex loads its limits", lambda: get(self.port, "/runtime_config") != before)
+        wait_until(lambda: http(f"{self.url}/runtime_config").text != before, "Cortex has loaded its limits", 120)
 
     def count(self, name, tenant):
         return count_in_range(self, "/prometheus/api/v1/query", name, tenant)
@@ -159,12 +150,12 @@ class VictoriaMetrics(Backend):
     otlp_path = "/opentelemetry"
 
     def __init__(self, directory):
-        [port] = free_ports(1)
-        command = ["victoria-metrics", f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
-        super().__init__(command, port, directory / "victoria-metrics.log")
+        port = free_port()
+        flags = [f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
+        super().__init__([programs.VICTORIA_METRICS.path, *flags], port, directory / "victoria-metrics.log")
 
     def count(self, name, tenant):
-        get(self.port, "/internal/force_flush")
+        http(f"{self.url}/internal/force_flush")
         rows = map(json.loads, self.query("/api/v1/export", tenant, {"match[]": name}).splitlines())
         return len({(str(sorted(row["metric"].items())), at) for row in rows for at in row["timestamps"]})
 
@@ -175,9 +166,9 @@ class VictoriaLogs(Backend):
     otlp_path = "/insert/opentelemetry"
 
     def __init__(self, directory):
-        [port] = free_ports(1)
-        command = ["victoria-logs", f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
-        super().__init__(command, port, directory / "victoria-logs.log")
+        port = free_port()
+        flags = [f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
+        super().__init__([programs.VICTORIA_LOGS.path, *flags], port, directory / "victoria-logs.log")
 
     def count(self, name, tenant):
         rows = self.query("/select/logsql/query", tenant, {"query": f"{name} | uniq by (_msg)"})

@@ -4,7 +4,8 @@ import time
 import urllib.parse
 from collections.abc import Sequence
 
-from mock_api import Handler, Request, Response
+from e2e.harness import Request, Response
+from e2e.harness.backend import Handler
 
 HOSTS = ("management.azure.com", "login.microsoftonline.com")
 SECRET = "s3cret~&+"

@@ -4,17 +4,15 @@ Each provider has a module `test_NAME.py`. `test_puppetdb.py` is a short example
 """
 
 import json
-import os
-import subprocess
-import tempfile
-from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
+from functools import partial
 
-from mock_api import Handler, MockApi, Response
-from processes import ProcessTest, free_port, get
+from e2e.clients.moto_server import without_credentials
+from e2e.discovery.cloud_api import CloudApi
+from e2e.harness import Node, Response, Tool, free_port, http, run, wait_until
 
-Labels = dict[str, str]
+SERVERS = Tool.conda("discovery", "prometheus=2.34.0", "nomad=1.11.3", "consul=1.7.3")
+wait_for = partial(wait_until, seconds=90, interval=0.5)
 
 # Debian builds Prometheus 2.42 without these mechanisms, so they use conda-forge's 2.34.
 NOT_IN_DEBIAN = ("consul", "kuma", "linode")
@@ -37,9 +35,9 @@ FAILURES = (
 )
 
 
-def normalize(targets: Iterable[Labels]) -> list[Labels]:
+def normalize(targets):
     """Sorts targets and removes job labels and empty labels, which relabeling treats as absent."""
-    kept = (sorted((name, value) for name, value in labels.items() if value not in ("", JOB_LABELS.get(name))) for labels in targets)
+    kept = (sorted(pair for pair in labels.items() if pair[1] not in ("", JOB_LABELS.get(pair[0]))) for labels in targets)
     return [dict(labels) for labels in sorted(kept)]
 
 
@@ -47,114 +45,117 @@ def normalize(targets: Iterable[Labels]) -> list[Labels]:
 class Component:
     """A discovery component in a running Corten."""
 
-    url: str
+    node: Node
+    name: str
 
-    def targets(self) -> list[Labels]:
-        targets = json.loads(get(self.url))["exports"][0]["value"]["value"]
+    def page(self):
+        return self.node.request(f"/api/v0/web/components/{self.name}", timeout=60)
+
+    def targets(self):
+        targets = self.page().json()["exports"][0]["value"]["value"]
         return normalize({label["key"]: label["value"]["value"] for label in target["value"]} for target in targets)
 
-    def values(self, name: str) -> list[str]:
+    def values(self, name):
         """Returns one label of each target."""
         return [labels.get(name, "") for labels in self.targets()]
 
-    def labels(self, prefix: str) -> Labels:
+    def labels(self, prefix):
         """Returns the labels of the first target that have `prefix`, without it."""
         return {name.removeprefix(prefix): value for name, value in self.targets()[0].items() if name.startswith(prefix)}
 
-    def error(self) -> str:
+    def error(self):
         """Returns the health message if the component has a failure."""
-        health = json.loads(get(self.url))["health"]
+        health = self.page().json()["health"]
         return health["message"] if health["state"] == "unhealthy" or health["message"].startswith("partly failing") else ""
 
 
-class DiscoveryTest(ProcessTest):
-    """Both processes get `self.environment` as their environment."""
+class Discovery:
+    """Starts servers and gateways in one directory, with `environment`."""
 
-    maxDiff = None
+    def __init__(self, testbed):
+        self.testbed, self.directory, self.environment = testbed, testbed.directory, without_credentials(testbed)
 
-    def serve(self, handler: Handler, *hosts: str) -> MockApi:
-        """Starts a mock API whose certificate is also valid for `hosts`."""
-        api = self.enterContext(MockApi(handler, hosts, Path(tempfile.mkdtemp(dir=self.directory))))
-        self.addCleanup(api.shutdown)
-        return api
+    def serve(self, routes, *hosts):
+        return CloudApi(self.testbed, routes, *hosts)
 
-    def component(self, mechanism: str, arguments: str) -> Component:
+    def process(self, *command, **options):
+        return self.testbed.process(*command, environment=self.environment, start_seconds=300, **options)
+
+    def node(self, config, flags=None):
+        return self.testbed.node(config, flags=flags, environment=self.environment, cwd=self.directory)
+
+    def component(self, mechanism, arguments):
         """Runs Corten with one discovery component."""
-        url = self.corten(f'discovery.{mechanism} "test" {{\n{arguments}\n}}\n')
-        return Component(f"{url}/api/v0/web/components/discovery.{mechanism}.test")
+        return Component(self.node(f'discovery.{mechanism} "test" {{\n{arguments}\n}}\n'), f"discovery.{mechanism}.test")
 
-    def compare(
-        self,
-        mechanism: str,
-        settings: Mapping[str, object],
-        count: int,
-        *,
-        arguments: str | None = None,
-        newer_labels: Sequence[str] = (),
-    ) -> Component:
-        """Asserts that both discover the same `count` targets.
+    def compare(self, mechanism, settings, count, *, newer_labels=()):
+        """Asserts that Prometheus, and Corten with the converted file, discover the same `count` targets.
 
-        `settings` is one entry of `MECHANISM_sd_configs`. Corten runs the converted file, or a component with `arguments`.
+        `settings` is one entry of `MECHANISM_sd_configs`.
         `newer_labels` are prefixes of labels that only later versions of Prometheus have; assert those separately.
         """
         port = free_port()
         config = self.prometheus_config(mechanism, settings, port)
-        binary = os.environ["CONDA_PROMETHEUS"] if mechanism in NOT_IN_DEBIAN else "prometheus"
-        prometheus = self.start(port, binary, f"--config.file={config}", f"--storage.tsdb.path={port}", f"--web.listen-address=127.0.0.1:{port}")
-        component = self.converted(mechanism, config) if arguments is None else self.component(mechanism, arguments)
+        binary = SERVERS.path / "bin/prometheus" if mechanism in NOT_IN_DEBIAN else "prometheus"
+        flags = f"--config.file={config}", f"--storage.tsdb.path={port}", f"--web.listen-address=127.0.0.1:{port}"
+        prometheus = self.process(binary, *flags, ready=port)
+        component = self.converted(mechanism, config)
 
-        def expected() -> list[Labels]:
-            targets = json.loads(get(f"http://127.0.0.1:{port}/api/v1/targets"))["data"]["droppedTargets"]
+        def expected():
+            targets = http(f"http://127.0.0.1:{port}/api/v1/targets").json()["data"]["droppedTargets"]
             return normalize(target["discoveredLabels"] for target in targets)
 
-        self.wait_until(lambda: len(expected()) >= count, f"{count} targets in Prometheus")
-        self.wait_until(component.targets, "targets in Corten")
-        found = [{name: value for name, value in labels.items() if not name.startswith(tuple(newer_labels))} for labels in component.targets()]
-        self.assertEqual(normalize(found), expected())
-        self.assertEqual(len(found), count)
+        def without_newer(labels):
+            return {name: value for name, value in labels.items() if not name.startswith(tuple(newer_labels))}
+
+        wait_for(lambda: len(expected()) >= count, f"Prometheus has {count} targets")
+        found = normalize(map(without_newer, wait_for(component.targets, "Corten has targets", details=component.error)))
+        assert found == expected()
+        assert len(found) == count
         prometheus.kill()
         return component
 
-    def prometheus_config(self, mechanism: str, settings: Mapping[str, object], port: int) -> Path:
+    def prometheus_config(self, mechanism, settings, port):
         """Writes a configuration with one entry of `MECHANISM_sd_configs`."""
-        config = self.directory / f"{port}.yaml"
+        config, remote_write = self.directory / f"{port}.yaml", {"url": f"http://127.0.0.1:{port}/api/v1/write"}
         # Dropping every target prevents scrapes.
         job = {"job_name": "test", f"{mechanism}_sd_configs": [settings], "relabel_configs": [{"action": "drop"}]}
-        config.write_text(json.dumps({"scrape_configs": [job], "remote_write": [{"url": f"http://127.0.0.1:{port}/api/v1/write"}]}))
+        config.write_text(json.dumps({"scrape_configs": [job], "remote_write": [remote_write]}))
         return config
 
-    def discover(self, mechanism: str, settings: Mapping[str, object]) -> Component:
+    def discover(self, mechanism, settings):
         """Runs only Corten, with converted settings, and waits for the first refresh."""
         component = self.converted(mechanism, self.prometheus_config(mechanism, settings, free_port()))
-        self.wait_until(lambda: component.error() or '"found ' in get(component.url), "a refresh")
+        wait_for(lambda: component.error() or '"found ' in component.page().text, "the first refresh has ended")
         return component
 
-    def expect(self, component: Component, *addresses: str) -> None:
-        """Asserts that the component is healthy and has these targets."""
-        self.assertEqual((component.error(), component.values("__address__")), ("", list(addresses)))
-
-    def converted(self, mechanism: str, config: Path) -> Component:
+    def converted(self, mechanism, config):
         """Runs Corten with a converted Prometheus configuration."""
-        command = [os.environ["CORTEN"], "convert", "--source-format=prometheus", config]
-        result = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
-        self.assertEqual(result.returncode, 0, result.stderr)
-        return Component(f"{self.corten(result.stdout)}/api/v0/web/components/discovery.{mechanism}.test")
-
-    def check_failures(self, api: MockApi, component: Component, failures: Iterable[tuple[Response, str]] = FAILURES, *, only: str = "") -> None:
-        """Asserts that the component reports each failure, keeps its targets and recovers. It needs a short `refresh_interval`.
-
-        `only` limits the failures to requests with that path or query parameter, such as `page=2`.
-        """
-        handler, targets = api.handler, component.targets()
-        for failure, message in failures:
-            api.handler = failing(handler, failure, only)
-            self.wait_until(lambda message=message: (error := component.error()) and message in error, f"an error for {failure}")
-            self.assertEqual(component.targets(), targets)
-            api.handler = handler
-            self.wait_until(lambda: not component.error(), "recovery")
-            self.assertEqual(component.targets(), targets)
+        result = run(self.testbed.corten, "convert", "--source-format=prometheus", config, environment=self.environment)
+        return Component(self.node(result.stdout), f"discovery.{mechanism}.test")
 
 
-def failing(handler: Handler, failure: Response, only: str) -> Handler:
-    """Returns a handler that responds with `failure` to the selected requests."""
-    return lambda request: failure if only in ("", request.path, *map("=".join, request.query.items())) else handler(request)
+def expect(component, *addresses):
+    """Asserts that the component is healthy and has these targets."""
+    assert (component.error(), component.values("__address__")) == ("", list(addresses))
+
+
+def check_failures(api, component, failures=FAILURES, *, only=""):
+    """Asserts that the component reports each failure, keeps its targets and recovers. It must refresh often.
+
+    `only` limits the failures to requests with that path or query parameter, such as `page=2`.
+    """
+    routes, targets = api.routes, component.targets()
+    for failure, message in failures:
+        api.routes = failing(routes, failure, only)
+        subject = f"the component reports {failure.status} with {message!r}"
+        wait_for(lambda message=message: (error := component.error()) and message in error, subject)
+        assert component.targets() == targets
+        api.routes = routes
+        wait_for(lambda: not component.error(), "the component has recovered")
+        assert component.targets() == targets
+
+
+def failing(routes, failure, only):
+    """Returns routes that respond with `failure` to the selected requests."""
+    return lambda request: failure if only in ("", request.path, *map("=".join, request.query.items())) else routes(request)

@@ -2,12 +2,14 @@
 
 from collections.abc import Sequence
 
-from mock_api import Handler, MockApi, Request, Response
+from e2e.discovery.cloud_api import CloudApi
+from e2e.harness import Request, Response
+from e2e.harness.backend import Handler
 
 
-def variables(api: MockApi) -> dict[str, str]:
+def variables(api: CloudApi) -> dict[str, str]:
     """Returns the environment that sends both API and metadata requests to the mock."""
-    return api.proxy_variables | {"GCE_METADATA_HOST": f"127.0.0.1:{api.server_port}"}
+    return api.proxy_variables | {"GCE_METADATA_HOST": api.address}
 
 
 def error(status: int, message: str) -> Response:

@@ -1,8 +1,14 @@
 """Compares discovery.azure with Prometheus."""
 
-import azure_api
-from harness import FAILURES, DiscoveryTest
-from mock_api import Request
+
+import pytest
+
+from e2e.discovery import azure_api
+from e2e.discovery.comparison import (
+    FAILURES,
+    check_failures,
+    wait_for,
+)
 
 # Prometheus 2.42 converts the group to lowercase. Current versions keep its case, as Corten does.
 GROUP = "/subscriptions/s/resourceGroups/web(1)"
@@ -17,7 +23,7 @@ INTERFACES = {
 }
 
 
-def machine(parent: str, name: str, *interfaces: str) -> dict[str, object]:
+def machine(parent, name, *interfaces):
     path = f"{parent}/virtualMachines/{name}"
     network = path if parent == SCALE_SET else f"{GROUP}/providers/Microsoft.Network"
     properties = {
@@ -29,7 +35,7 @@ def machine(parent: str, name: str, *interfaces: str) -> dict[str, object]:
     return {"id": path, "name": name, "type": "virtualMachines", "location": "westeurope", "tags": {"Cost-Unit": "7"}, "properties": properties}
 
 
-def resource_manager(request: Request) -> object:
+def resource_manager(request):
     parent, name = request.path.rsplit("/", 1)
     if parent.endswith("/networkInterfaces") and name in INTERFACES:
         return {"id": request.path, "properties": INTERFACES[name]}
@@ -43,27 +49,29 @@ def resource_manager(request: Request) -> object:
     return azure_api.error(404, "not found")
 
 
-class AzureTest(DiscoveryTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.api = self.serve(azure_api.authenticated(resource_manager), *azure_api.HOSTS)
-        self.environment |= self.api.proxy_variables | {"IDENTITY_ENDPOINT": f"{self.api.url}/identity", "IDENTITY_HEADER": azure_api.SECRET}
+@pytest.fixture
+def api(discovery):
+    api = discovery.serve(azure_api.authenticated(resource_manager), *azure_api.HOSTS)
+    discovery.environment |= api.proxy_variables | {"IDENTITY_ENDPOINT": f"{api.url}/identity", "IDENTITY_HEADER": azure_api.SECRET}
+    return api
 
-    def test_machines_and_scale_sets(self) -> None:
-        settings = {"subscription_id": "s", "tenant_id": "tenant", "client_id": "client", "client_secret": azure_api.SECRET, "refresh_interval": "1s"}
-        component = self.compare("azure", settings | self.api.proxy_settings, 2)
-        self.api.requests.clear()
-        self.check_failures(self.api, component, [*FAILURES, (azure_api.error(429, "quota exceeded", 600), "quota exceeded")], only="$skiptoken=2")
-        names = [request.path.rsplit("/", 1)[1] for request in self.api.requests]
-        self.assertLess(names.count("public"), names.count("deallocated"), "active interfaces are cached")
-        self.assertNotIn("token", names)
 
-    def test_other_identities_in_a_resource_group(self) -> None:
-        (self.directory / "token").write_text(azure_api.SECRET + "\n")
-        self.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "client", "AZURE_FEDERATED_TOKEN_FILE": "token"}
-        arguments = 'subscription_id = "s"\nresource_group = "web(1)"\nproxy_from_environment = true\n'
-        for block in "workload_identity {}", "sdk_auth {}", 'managed_identity { client_id = "client" }':
-            self.wait_until(self.component("azure", arguments + block).targets, block)
-        self.assertTrue(all(request.path.startswith(GROUP) for request in self.api.requests if request.host == azure_api.HOSTS[0]))
-        denied = self.component("azure", arguments + 'managed_identity { client_id = "other" }')
-        self.wait_until(lambda: "AADSTS7000215" in denied.error(), "the reason for the denial")
+def test_machines_and_scale_sets(discovery, api):
+    settings = {"subscription_id": "s", "tenant_id": "tenant", "client_id": "client", "client_secret": azure_api.SECRET, "refresh_interval": "1s"}
+    component = discovery.compare("azure", settings | api.proxy_settings, 2)
+    api.requests.clear()
+    check_failures(api, component, [*FAILURES, (azure_api.error(429, "quota exceeded", 600), "quota exceeded")], only="$skiptoken=2")
+    names = [request.path.rsplit("/", 1)[1] for request in api.requests]
+    assert names.count("public") < names.count("deallocated"), "active interfaces are cached"
+    assert "token" not in names
+
+
+def test_other_identities_in_a_resource_group(discovery, api):
+    (discovery.directory / "token").write_text(azure_api.SECRET + "\n")
+    discovery.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "client", "AZURE_FEDERATED_TOKEN_FILE": "token"}
+    arguments = 'subscription_id = "s"\nresource_group = "web(1)"\nproxy_from_environment = true\n'
+    for block in "workload_identity {}", "sdk_auth {}", 'managed_identity { client_id = "client" }':
+        wait_for(discovery.component("azure", arguments + block).targets, block)
+    assert all(request.path.startswith(GROUP) for request in api.requests if request.headers["Host"] == azure_api.HOSTS[0])
+    denied = discovery.component("azure", arguments + 'managed_identity { client_id = "other" }')
+    wait_for(lambda: "AADSTS7000215" in denied.error(), "the denial is reported")

@@ -1,7 +1,7 @@
 """Compares discovery.dockerswarm with Prometheus."""
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import check_failures
+from e2e.harness import Response
 
 NODE = {"Spec": {"Role": "manager", "Availability": "active", "Labels": {"rack.id": "1"}}, "Status": {"State": "ready", "Addr": "192.0.2.1"}}
 NODE |= {"Description": {"Hostname": "h", "Platform": {"Architecture": "x86_64", "OS": "linux"}, "Engine": {"EngineVersion": "28.0"}}}
@@ -31,13 +31,12 @@ RESOURCES = {
 }
 
 
-def swarm(request: Request) -> object:
+def swarm(request):
     return RESOURCES.get(request.path.rpartition("/")[2])
 
 
-class SwarmTest(DiscoveryTest):
-    def test_roles(self) -> None:
-        api = self.serve(swarm)
-        self.compare("dockerswarm", {"host": api.url, "role": "nodes"}, 3)
-        self.compare("dockerswarm", {"host": api.url, "role": "services"}, 2)
-        self.check_failures(api, self.compare("dockerswarm", {"host": api.url, "role": "tasks", "refresh_interval": "1s"}, 3))
+def test_roles(discovery):
+    api = discovery.serve(swarm)
+    discovery.compare("dockerswarm", {"host": api.url, "role": "nodes"}, 3)
+    discovery.compare("dockerswarm", {"host": api.url, "role": "services"}, 2)
+    check_failures(api, discovery.compare("dockerswarm", {"host": api.url, "role": "tasks", "refresh_interval": "1s"}, 3))

@@ -1,7 +1,7 @@
 """Compares discovery.eureka with Prometheus, which requests XML where Corten requests JSON."""
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import check_failures
+from e2e.harness import Response
 
 FULL = {"instanceId": "a:web", "hostName": "a.test", "ipAddr": "10.0.0.1", "status": "UP", "countryId": 1}
 FULL |= {"homePageUrl": "http://a/", "statusPageUrl": "http://a/info", "healthCheckUrl": "http://a/health", "vipAddress": "v", "secureVipAddress": "s"}
@@ -11,7 +11,7 @@ MINIMAL = {"instanceId": "b:db", "hostName": "b.test", "metadata": {"@class": "j
 APPLICATIONS = {"application": [{"name": "WEB", "instance": [FULL]}, {"name": "DB", "instance": MINIMAL}]}
 
 
-def element(name: str, value: object) -> str:
+def element(name, value):
     if isinstance(value, list):
         return "".join(element(name, item) for item in value)
     fields = value if isinstance(value, dict) else {"$": value}
@@ -20,7 +20,7 @@ def element(name: str, value: object) -> str:
     return f"<{name}{attributes}>{fields.get('$', '')}{children}</{name}>"
 
 
-def eureka(request: Request) -> object:
+def eureka(request):
     if request.path != "/eureka/apps":
         return None
     if request.headers["Accept"] == "application/json":
@@ -28,7 +28,6 @@ def eureka(request: Request) -> object:
     return Response(200, element("applications", APPLICATIONS), {"Content-Type": "application/xml"})
 
 
-class EurekaTest(DiscoveryTest):
-    def test_instances(self) -> None:
-        api = self.serve(eureka)
-        self.check_failures(api, self.compare("eureka", {"server": f"{api.url}/eureka", "refresh_interval": "1s"}, 2))
+def test_instances(discovery):
+    api = discovery.serve(eureka)
+    check_failures(api, discovery.compare("eureka", {"server": f"{api.url}/eureka", "refresh_interval": "1s"}, 2))

@@ -1,8 +1,11 @@
 """Compares discovery.gce with Prometheus."""
 
-import google_api
-from harness import DiscoveryTest
-from mock_api import Request
+
+
+from e2e.discovery import google_api
+from e2e.discovery.comparison import (
+    check_failures,
+)
 
 FILTER = 'labels.env = "a&b"'
 NAT = {"type": "ONE_TO_ONE_NAT"}
@@ -27,15 +30,14 @@ INSTANCES = [
 ]
 
 
-def compute(request: Request) -> object:
+def compute(request):
     if request.path != "/compute/v1/projects/p/zones/z/instances" or request.query["filter"] != FILTER:
         return None
     return google_api.page(request, "items", INSTANCES)
 
 
-class GceTest(DiscoveryTest):
-    def test_instances(self) -> None:
-        api = self.serve(google_api.authenticated(compute, "compute.readonly"), "compute.googleapis.com")
-        self.environment |= google_api.variables(api)
-        component = self.compare("gce", {"project": "p", "zone": "z", "filter": FILTER, "tag_separator": ";", "refresh_interval": "1s"}, 2)
-        self.check_failures(api, component, only="pageToken=2+=")
+def test_instances(discovery):
+    api = discovery.serve(google_api.authenticated(compute, "compute.readonly"), "compute.googleapis.com")
+    discovery.environment |= google_api.variables(api)
+    component = discovery.compare("gce", {"project": "p", "zone": "z", "filter": FILTER, "tag_separator": ";", "refresh_interval": "1s"}, 2)
+    check_failures(api, component, only="pageToken=2+=")

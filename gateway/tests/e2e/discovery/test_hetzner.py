@@ -1,7 +1,7 @@
 """Compares discovery.hetzner with Prometheus."""
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import check_failures, wait_for
+from e2e.harness import Response
 
 CLOUD_SERVER = {
     "id": 1,
@@ -18,7 +18,7 @@ PRIVATE_SERVER = CLOUD_SERVER | {"id": 2, "public_net": {"ipv4": None, "ipv6": N
 ROBOT_SERVER = {"server_ip": "192.0.2.1", "server_name": "db", "dc": "NBG1-DC1", "status": "ready", "product": "AX41", "cancelled": False}
 
 
-def cloud(request: Request) -> object:
+def cloud(request):
     if request.headers["Authorization"] != "Bearer token":
         return Response(401, {"error": {"code": "unauthorized"}})
     name, page = request.path.removeprefix("/v1/"), int(request.query.get("page", "1"))
@@ -27,29 +27,29 @@ def cloud(request: Request) -> object:
     return {name: [items[page - 1]], "meta": {"pagination": {"page": page, "next_page": page + 1 if page < len(items) else None}}}
 
 
-def robot(request: Request) -> object:
+def robot(request):
     if (request.path, request.headers["Authorization"]) != ("/server", "Basic YTpi"):
         return None
     subnets = None, [{"ip": "192.0.2.8", "mask": "29"}, {"ip": "2001:db8::", "mask": "64"}]
     return [{"server": ROBOT_SERVER | {"server_number": number, "subnet": subnet}} for number, subnet in enumerate(subnets)]
 
 
-class HetznerTest(DiscoveryTest):
-    def test_cloud(self) -> None:
-        api = self.serve(cloud, "api.hetzner.cloud")
-        settings = {"role": "hcloud", "bearer_token": "token", "refresh_interval": "2s"} | api.proxy_settings
-        component = self.compare("hetzner", settings, 2, newer_labels=["__meta_hetzner_hcloud_location"])
-        self.assertEqual(component.targets()[0]["__meta_hetzner_hcloud_location_network_zone"], "eu-central")
-        self.check_failures(api, component, only="page=2")
+def test_cloud(discovery):
+    api = discovery.serve(cloud, "api.hetzner.cloud")
+    settings = {"role": "hcloud", "bearer_token": "token", "refresh_interval": "2s"} | api.proxy_settings
+    component = discovery.compare("hetzner", settings, 2, newer_labels=["__meta_hetzner_hcloud_location"])
+    assert component.targets()[0]["__meta_hetzner_hcloud_location_network_zone"] == "eu-central"
+    check_failures(api, component, only="page=2")
 
-        self.environment["SSL_CERT_FILE"] = api.ca_file
-        selected = self.component("hetzner", f'role = "hcloud"\nbearer_token = "token"\nproxy_url = "{api.url}"\nlabel_selector = "a.b/c=d"')
-        self.wait_until(lambda: len(selected.targets()) == 1, "the selected server")
+    discovery.environment["SSL_CERT_FILE"] = api.ca_file
+    selected = discovery.component("hetzner", f'role = "hcloud"\nbearer_token = "token"\nproxy_url = "{api.url}"\nlabel_selector = "a.b/c=d"')
+    wait_for(lambda: len(selected.targets()) == 1, "only the selected server is a target")
 
-    def test_robot(self) -> None:
-        api = self.serve(robot, "robot-ws.your-server.de")
-        settings = {"role": "robot", "basic_auth": {"username": "a", "password": "b"}, "refresh_interval": "2s"} | api.proxy_settings
-        component = self.compare("hetzner", settings, 2, newer_labels=["__meta_hetzner_robot_datacenter"])
-        self.assertEqual(component.targets()[0]["__meta_hetzner_robot_datacenter"], "nbg1-dc1")
-        api.handler = lambda _: Response(404, {"error": {"status": 404, "code": "SERVER_NOT_FOUND"}})
-        self.wait_until(lambda: not component.targets(), "an empty account")
+
+def test_robot(discovery):
+    api = discovery.serve(robot, "robot-ws.your-server.de")
+    settings = {"role": "robot", "basic_auth": {"username": "a", "password": "b"}, "refresh_interval": "2s"} | api.proxy_settings
+    component = discovery.compare("hetzner", settings, 2, newer_labels=["__meta_hetzner_robot_datacenter"])
+    assert component.targets()[0]["__meta_hetzner_robot_datacenter"] == "nbg1-dc1"
+    api.routes = lambda _: Response(404, {"error": {"status": 404, "code": "SERVER_NOT_FOUND"}})
+    wait_for(lambda: not component.targets(), "the targets are gone")

@@ -3,8 +3,11 @@
 import json
 import time
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import (
+    check_failures,
+    wait_for,
+)
+from e2e.harness import Response
 
 TYPE = "type.googleapis.com/kuma.observability.v1.MonitoringAssignment"
 PROXIES = [
@@ -13,7 +16,7 @@ PROXIES = [
 ]
 
 
-def mads(request: Request) -> object:
+def mads(request):
     body = json.loads(request.body)
     if request.path != "/v3/discovery:monitoringassignments" or body["type_url"] != TYPE or not body["node"]["id"]:
         return None
@@ -23,15 +26,14 @@ def mads(request: Request) -> object:
     return {"versionInfo": "v1", "nonce": "n1", "typeUrl": TYPE, "resources": [assignment]}
 
 
-def emptied_after_long_poll(_: Request) -> object:
+def emptied_after_long_poll(_):
     time.sleep(11)
     return {"versionInfo": "v2", "typeUrl": TYPE}
 
 
-class KumaTest(DiscoveryTest):
-    def test_assignments(self) -> None:
-        api = self.serve(mads)
-        component = self.compare("kuma", {"server": api.url, "refresh_interval": "1s"}, 2)
-        self.check_failures(api, component)
-        api.handler = emptied_after_long_poll
-        self.wait_until(lambda: not component.targets())
+def test_assignments(discovery):
+    api = discovery.serve(mads)
+    component = discovery.compare("kuma", {"server": api.url, "refresh_interval": "1s"}, 2)
+    check_failures(api, component)
+    api.routes = emptied_after_long_poll
+    wait_for(lambda: not component.targets(), "the targets are gone")

@@ -2,8 +2,11 @@
 
 import json
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import (
+    check_failures,
+    wait_for,
+)
+from e2e.harness import Response
 
 SPECS = {"disk": 81920, "memory": 4096, "vcpus": 2, "gpus": 1, "transfer": 4000}
 INSTANCE = {"status": "running", "type": "g6-standard-2", "image": "linode/debian12", "hypervisor": "kvm", "region": "us-east"}
@@ -26,7 +29,7 @@ LISTS = {
 }
 
 
-def linode(request: Request) -> object:
+def linode(request):
     if request.headers["Authorization"] != "Bearer token":
         return Response(401, {"errors": [{"reason": "Invalid Token"}]})
     wanted = json.loads(request.headers.get("X-Filter", "{}"))
@@ -35,17 +38,17 @@ def linode(request: Request) -> object:
     return {"data": items[2 * page - 2 : 2 * page], "page": page, "pages": max(1, (len(items) + 1) // 2), "results": len(items)}
 
 
-class LinodeTest(DiscoveryTest):
-    def test_instances(self) -> None:
-        api = self.serve(linode, "api.linode.com")
-        settings = {"authorization": {"credentials": "token"}, "tag_separator": ";", "refresh_interval": "1s"}
-        component = self.compare("linode", settings | api.proxy_settings, 2, newer_labels=["__meta_linode_gpus", "__meta_linode_ipv6_ranges"])
-        self.assertEqual(component.values("__meta_linode_gpus"), ["1", "1"])
-        self.assertEqual(component.values("__meta_linode_ipv6_ranges"), [";2001:db8:1::/64;", ""])
-        self.check_failures(api, component, only="page=2")
+def test_instances(discovery):
+    api = discovery.serve(linode, "api.linode.com")
+    settings = {"authorization": {"credentials": "token"}, "tag_separator": ";", "refresh_interval": "1s"}
+    component = discovery.compare("linode", settings | api.proxy_settings, 2, newer_labels=["__meta_linode_gpus", "__meta_linode_ipv6_ranges"])
+    assert component.values("__meta_linode_gpus") == ["1", "1"]
+    assert component.values("__meta_linode_ipv6_ranges") == [";2001:db8:1::/64;", ""]
+    check_failures(api, component, only="page=2")
 
-    def test_region(self) -> None:
-        api = self.serve(linode, "api.linode.com")
-        self.environment |= api.proxy_variables
-        component = self.component("linode", f'region = "eu-west"\nbearer_token = "token"\nproxy_url = "{api.url}"')
-        self.wait_until(lambda: component.values("__address__") == ["192.0.2.3:80"])
+
+def test_region(discovery):
+    api = discovery.serve(linode, "api.linode.com")
+    discovery.environment |= api.proxy_variables
+    component = discovery.component("linode", f'region = "eu-west"\nbearer_token = "token"\nproxy_url = "{api.url}"')
+    wait_for(lambda: component.values("__address__") == ["192.0.2.3:80"], "only the region is discovered")

@@ -1,7 +1,7 @@
 """Compares discovery.marathon with Prometheus."""
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import check_failures
+from e2e.harness import Response
 
 TASKS = [{"id": "t", "host": "agent.test", "ports": [31000, 31001], "ipAddresses": [{"ipAddress": "10.0.0.1"}]}]
 MAPPINGS = [{"containerPort": 80, "hostPort": 0, "labels": {"a.b": "c"}}, {"containerPort": 81, "hostPort": 9000}]
@@ -16,14 +16,13 @@ APPS = [
 ]
 
 
-def marathon(request: Request) -> object:
+def marathon(request):
     if request.headers["Authorization"] != "token=secret":
         return Response(401)
     tasks = TASKS if request.query == {"embed": "apps.tasks"} else []
     return {"apps": [app | {"tasks": tasks} for app in APPS]} if request.path == "/v2/apps/" else None
 
 
-class MarathonTest(DiscoveryTest):
-    def test_tasks(self) -> None:
-        api = self.serve(marathon)
-        self.check_failures(api, self.compare("marathon", {"servers": [api.url], "auth_token": "secret", "refresh_interval": "1s"}, 12))
+def test_tasks(discovery):
+    api = discovery.serve(marathon)
+    check_failures(api, discovery.compare("marathon", {"servers": [api.url], "auth_token": "secret", "refresh_interval": "1s"}, 12))

@@ -1,11 +1,10 @@
 """Tests discovery.nomad against a real Nomad agent. Neither packaged Prometheus has this mechanism."""
 
-import json
-import subprocess
 
-from harness import DiscoveryTest
-from processes import get
+from e2e.discovery.comparison import SERVERS, wait_for
+from e2e.harness import http, run
 
+NOMAD = SERVERS.path / "bin/nomad"
 URL = "http://127.0.0.1:4646"
 # The denied fingerprinters query cloud metadata services.
 AGENT = """
@@ -26,7 +25,7 @@ client {
 # A private file system keeps cgroups off the host. As root, the agent would need a second user in the namespace.
 START = """
 mount -t ramfs none /sys/fs/cgroup
-exec unshare --map-user=1000 nomad agent -dev -config=agent.hcl -log-level=warn
+exec unshare --map-user=1000 "$0" agent -dev -config=agent.hcl -log-level=warn
 """
 JOB = """
 job "shop" {
@@ -54,17 +53,18 @@ job "shop" {
 """
 
 
-class NomadTest(DiscoveryTest):
-    def test_services(self) -> None:
-        (self.directory / "agent.hcl").write_text(AGENT)
-        self.start(4646, "unshare", "--mount-proc", "--pid", "--kill-child", "sh", "-ec", START, TMPDIR=str(self.directory))
-        self.wait_until(lambda: '"ready"' in get(f"{URL}/v1/nodes"))
-        subprocess.run(["nomad", "job", "run", "-detach", "-"], input=JOB, text=True, check=True, capture_output=True)
-        component = self.component("nomad", 'refresh_interval = "1s"')
-        self.wait_until(component.targets)
-        [service] = json.loads(get(f"{URL}/v1/service/web-api"))
-        labels = {"address": "127.0.0.1", "dc": "dc1", "namespace": "default", "node_id": service["NodeID"], "tags": ",a,b,"}
-        labels |= {"service": "web-api", "service_address": "127.0.0.1", "service_id": service["ID"], "service_port": "8080"}
-        self.assertEqual(component.targets(), [{"__address__": "127.0.0.1:8080"} | {f"__meta_nomad_{name}": value for name, value in labels.items()}])
-        subprocess.run(["nomad", "job", "stop", "-detach", "shop"], check=True, capture_output=True)
-        self.wait_until(lambda: not component.targets())
+def test_services(discovery):
+    (discovery.directory / "agent.hcl").write_text(AGENT)
+    discovery.environment["TMPDIR"] = discovery.directory
+    namespaces = "--map-root-user", "--mount-proc", "--pid", "--kill-child"
+    discovery.process("unshare", *namespaces, "sh", "-ec", START, NOMAD, name="nomad", ready=4646)
+    wait_for(lambda: '"ready"' in http(f"{URL}/v1/nodes").text, "Nomad's node is ready")
+    run(NOMAD, "job", "run", "-detach", "-", input=JOB)
+    component = discovery.component("nomad", 'refresh_interval = "1s"')
+    wait_for(component.targets, "Corten has targets")
+    [service] = http(f"{URL}/v1/service/web-api").json()
+    labels = {"address": "127.0.0.1", "dc": "dc1", "namespace": "default", "node_id": service["NodeID"], "tags": ",a,b,"}
+    labels |= {"service": "web-api", "service_address": "127.0.0.1", "service_id": service["ID"], "service_port": "8080"}
+    assert component.targets() == [{"__address__": "127.0.0.1:8080"} | {f"__meta_nomad_{name}": value for name, value in labels.items()}]
+    run(NOMAD, "job", "stop", "-detach", "shop")
+    wait_for(lambda: not component.targets(), "the targets are gone")

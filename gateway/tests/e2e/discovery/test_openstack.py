@@ -2,8 +2,13 @@
 
 import json
 
-from harness import Component, DiscoveryTest
-from mock_api import Request, Response
+import pytest
+
+from e2e.discovery.comparison import (
+    check_failures,
+    wait_for,
+)
+from e2e.harness import Response
 
 SERVER = {"name": "web", "status": "ACTIVE", "tenant_id": "t", "user_id": "u", "flavor": {"id": "1"}, "image": "", "metadata": {"a-b": "c"}}
 SERVERS = [
@@ -26,8 +31,8 @@ RESOURCES = {
 }
 
 
-def openstack(request: Request) -> object:
-    url = f"http://{request.host}"
+def openstack(request):
+    url = f"http://{request.headers['Host']}"
     if request.path == "/v3/auth/tokens":
         others = [{"region": "two", "interface": "public", "url": url}, {"region": "one", "interface": "admin", "url": url}]
         catalog = [
@@ -45,34 +50,38 @@ def openstack(request: Request) -> object:
     return {"servers": SERVERS[:2], "servers_links": links if "all_tenants" in request.query else []}
 
 
-class OpenStackTest(DiscoveryTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.api = self.serve(openstack)
+@pytest.fixture
+def api(discovery):
+    return discovery.serve(openstack)
 
-    def check(self, role: str, count: int, **settings: object) -> Component:
-        defaults = {"role": role, "region": "one", "identity_endpoint": f"{self.api.url}/v3", "refresh_interval": "2s"}
-        component = self.compare("openstack", defaults | settings, count, newer_labels=["__meta_openstack_instance_image"])
-        logins = {json.dumps(json.loads(request.body), sort_keys=True) for request in self.api.requests if request.method == "POST"}
-        self.assertEqual(len(logins), 1, logins)
-        return component
 
-    def test_instances_with_a_password(self) -> None:
-        component = self.check("instance", 3, all_tenants=True, username="u", password="p", domain_name="d", project_name="shop")
-        self.assertEqual(component.targets()[0]["__meta_openstack_instance_image"], "debian")
-        self.check_failures(self.api, component, only="marker=b")
+def check_role(discovery, api, role, count, **settings):
+    defaults = {"role": role, "region": "one", "identity_endpoint": f"{api.url}/v3", "refresh_interval": "2s"}
+    component = discovery.compare("openstack", defaults | settings, count, newer_labels=["__meta_openstack_instance_image"])
+    logins = {json.dumps(json.loads(request.body), sort_keys=True) for request in api.requests if request.method == "POST"}
+    assert len(logins) == 1, logins
+    return component
 
-    def test_hypervisors_with_an_application_credential(self) -> None:
-        self.check("hypervisor", 1, application_credential_name="n", application_credential_secret="s", username="u", domain_id="d")
 
-    def test_credentials_from_the_environment(self) -> None:
-        self.environment |= {"OS_AUTH_URL": f"{self.api.url}/v3/", "OS_USERID": "u", "OS_PASSWORD": "p", "OS_PROJECT_ID": "t"}
-        self.check("instance", 1, identity_endpoint="")
+def test_instances_with_a_password(discovery, api):
+    component = check_role(discovery, api, "instance", 3, all_tenants=True, username="u", password="p", domain_name="d", project_name="shop")
+    assert component.targets()[0]["__meta_openstack_instance_image"] == "debian"
+    check_failures(api, component, only="marker=b")
 
-    def test_load_balancers(self) -> None:
-        """Prometheus 2 does not have this role."""
-        self.environment |= {"OS_AUTH_URL": self.api.url, "OS_APPLICATION_CREDENTIAL_ID": "a", "OS_APPLICATION_CREDENTIAL_SECRET": "s"}
-        component = self.component("openstack", 'role = "loadbalancer"\nregion = "one"')
-        self.wait_until(component.targets, "targets")
-        [target] = component.targets()
-        self.assertEqual((target["__address__"], target["__meta_openstack_loadbalancer_floating_ip"]), ("10.0.0.1:81", "192.0.2.1"))
+
+def test_hypervisors_with_an_application_credential(discovery, api):
+    check_role(discovery, api, "hypervisor", 1, application_credential_name="n", application_credential_secret="s", username="u", domain_id="d")
+
+
+def test_credentials_from_the_environment(discovery, api):
+    discovery.environment |= {"OS_AUTH_URL": f"{api.url}/v3/", "OS_USERID": "u", "OS_PASSWORD": "p", "OS_PROJECT_ID": "t"}
+    check_role(discovery, api, "instance", 1, identity_endpoint="")
+
+
+def test_load_balancers(discovery, api):
+    """Prometheus 2 does not have this role."""
+    discovery.environment |= {"OS_AUTH_URL": api.url, "OS_APPLICATION_CREDENTIAL_ID": "a", "OS_APPLICATION_CREDENTIAL_SECRET": "s"}
+    component = discovery.component("openstack", 'role = "loadbalancer"\nregion = "one"')
+    wait_for(component.targets, "Corten has targets")
+    [target] = component.targets()
+    assert (target["__address__"], target["__meta_openstack_loadbalancer_floating_ip"]) == ("10.0.0.1:81", "192.0.2.1")

@@ -3,8 +3,11 @@
 import hashlib
 import time
 
-from harness import FAILURES, DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import (
+    FAILURES,
+    check_failures,
+)
+from e2e.harness import Response
 
 MODEL = {"name": "value", "offer": "VPS", "version": "2019v1", "datacenter": ["gra", "sbg"], "maximumAdditionnalIp": 16}
 MODEL |= {"vcore": 1, "disk": 40, "memory": 2048}
@@ -25,25 +28,24 @@ PATHS = {
 }
 
 
-def ovh(request: Request) -> object:
+def ovh(request):
     # The API's clock differs from the client's.
     now = int(time.time()) + 3600
     if request.path == "/1.0/auth/time":
         return now
     timestamp = int(request.headers["X-Ovh-Timestamp"])
-    digest = hashlib.sha1(f"secret+consumer+GET+https://{request.host}{request.path}++{timestamp}".encode()).hexdigest()
+    digest = hashlib.sha1(f"secret+consumer+GET+https://{request.headers['Host']}{request.path}++{timestamp}".encode()).hexdigest()
     credentials = [request.headers[f"X-Ovh-{name}"] for name in ("Application", "Consumer", "Signature")]
     if credentials != ["key", "consumer", f"$1${digest}"] or abs(timestamp - now) > 60:
         return Response(400, {"message": "Invalid signature"})
     return PATHS.get(request.path.removeprefix("/1.0"))
 
 
-class OvhcloudTest(DiscoveryTest):
-    def test_services(self) -> None:
-        api = self.serve(ovh, "eu.api.ovh.com")
-        self.environment |= api.proxy_variables
-        settings = {"application_key": "key", "application_secret": "secret", "consumer_key": "consumer"}
-        self.compare("ovhcloud", settings | {"service": "dedicated_server", "endpoint": f"{api.tls_url}/1.0"}, 1)
-        component = self.compare("ovhcloud", settings | {"service": "vps", "refresh_interval": "1s"}, 2)
-        self.check_failures(api, component, only="/1.0/vps")
-        self.check_failures(api, component, [failure for failure in FAILURES if failure[1] != "403"], only="/1.0/vps/b.test")
+def test_services(discovery):
+    api = discovery.serve(ovh, "eu.api.ovh.com")
+    discovery.environment |= api.proxy_variables
+    settings = {"application_key": "key", "application_secret": "secret", "consumer_key": "consumer"}
+    discovery.compare("ovhcloud", settings | {"service": "dedicated_server", "endpoint": f"{api.tls_url}/1.0"}, 1)
+    component = discovery.compare("ovhcloud", settings | {"service": "vps", "refresh_interval": "1s"}, 2)
+    check_failures(api, component, only="/1.0/vps")
+    check_failures(api, component, [failure for failure in FAILURES if failure[1] != "403"], only="/1.0/vps/b.test")

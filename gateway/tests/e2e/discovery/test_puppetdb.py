@@ -2,15 +2,16 @@
 
 import json
 
-from harness import DiscoveryTest
-from mock_api import Request
+from e2e.discovery.comparison import (
+    check_failures,
+)
 
 QUERY = 'resources { type = "Class" }'
 RESOURCE = {"resource": "49af", "type": "Class", "title": "Exporter", "exported": False, "file": None, "environment": "production"}
 PARAMETERS = {"log-level": "info", "tls": True, "hosts": ["a", "b"], "labels": {"team": "web"}, "empty": "", "none": None}
 
 
-def puppetdb(request: Request) -> object:
+def puppetdb(request):
     if request.path != "/pdb/query/v4" or json.loads(request.body) != {"query": QUERY}:
         return None
     return [
@@ -19,9 +20,8 @@ def puppetdb(request: Request) -> object:
     ]
 
 
-class PuppetDbTest(DiscoveryTest):
-    def test_resources(self) -> None:
-        api = self.serve(puppetdb, "puppetdb.test")
-        settings = {"url": "https://puppetdb.test", "query": QUERY, "include_parameters": True, "refresh_interval": "1s"}
-        component = self.compare("puppetdb", settings | api.proxy_settings, 2)
-        self.check_failures(api, component)
+def test_resources(discovery):
+    api = discovery.serve(puppetdb, "puppetdb.test")
+    settings = {"url": "https://puppetdb.test", "query": QUERY, "include_parameters": True, "refresh_interval": "1s"}
+    component = discovery.compare("puppetdb", settings | api.proxy_settings, 2)
+    check_failures(api, component)

@@ -1,7 +1,7 @@
 """Compares discovery.scaleway with Prometheus."""
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import check_failures, wait_for
+from e2e.harness import Response
 
 UUID = "11111111-1111-1111-1111-111111111111"
 SETTINGS = {"project_id": UUID, "access_key": "SCW" + "X" * 17, "name_filter": "web", "tags_filter": ["a", "b"], "refresh_interval": "1s"}
@@ -26,7 +26,7 @@ LISTS = {
 }
 
 
-def scaleway(request: Request) -> object:
+def scaleway(request):
     if request.headers["X-Auth-Token"] != UUID:
         return Response(401, {"message": "authentication is denied"})
     is_instance, field = request.path.startswith("/instance"), request.path.rpartition("/")[2]
@@ -38,18 +38,18 @@ def scaleway(request: Request) -> object:
     return Response(200, body, {"X-Total-Count": str(len(items))}) if is_instance else body | {"total_count": len(items)}
 
 
-class ScalewayTest(DiscoveryTest):
-    def test_instances(self) -> None:
-        api = self.serve(scaleway, "api.scaleway.com")
-        (self.directory / "key").write_text(f"{UUID}\r\n")
-        settings = SETTINGS | api.proxy_settings | {"role": "instance", "secret_key_file": str(self.directory / "key")}
-        component = self.compare("scaleway", settings, 3)
-        self.check_failures(api, component, only="page=2")
-        # Only later versions of Prometheus discover instances without a private address.
-        ipv6 = INSTANCE | {"ipv6": {"address": "2001:db8::1"}}
-        api.handler = lambda _: {"servers": [ipv6, ipv6 | {"public_ip": {"address": "192.0.2.1"}}]}
-        self.wait_until(lambda: component.values("__address__") == ["192.0.2.1:80", "[2001:db8::1]:80"])
+def test_instances(discovery):
+    api = discovery.serve(scaleway, "api.scaleway.com")
+    (discovery.directory / "key").write_text(f"{UUID}\r\n")
+    settings = SETTINGS | api.proxy_settings | {"role": "instance", "secret_key_file": str(discovery.directory / "key")}
+    component = discovery.compare("scaleway", settings, 3)
+    check_failures(api, component, only="page=2")
+    # Only later versions of Prometheus discover instances without a private address.
+    ipv6 = INSTANCE | {"ipv6": {"address": "2001:db8::1"}}
+    api.routes = lambda _: {"servers": [ipv6, ipv6 | {"public_ip": {"address": "192.0.2.1"}}]}
+    wait_for(lambda: component.values("__address__") == ["192.0.2.1:80", "[2001:db8::1]:80"], "public addresses are targets")
 
-    def test_baremetal(self) -> None:
-        api = self.serve(scaleway)
-        self.compare("scaleway", SETTINGS | {"role": "baremetal", "secret_key": UUID, "api_url": api.url, "port": 9100}, 2)
+
+def test_baremetal(discovery):
+    api = discovery.serve(scaleway)
+    discovery.compare("scaleway", SETTINGS | {"role": "baremetal", "secret_key": UUID, "api_url": api.url, "port": 9100}, 2)

@@ -2,8 +2,11 @@
 
 import xmlrpc.client
 
-from harness import DiscoveryTest
-from mock_api import Request, Response
+from e2e.discovery.comparison import (
+    check_failures,
+    wait_for,
+)
+from e2e.harness import Response
 
 PASSWORD = "<p&ß>"
 ENDPOINT = {"endpoint_name": "node", "exporter_name": "node_exporter", "port": 9100, "tls_enabled": False}
@@ -21,7 +24,7 @@ RESULTS = {
 }
 
 
-def uyuni(request: Request, session: str = "first") -> object:
+def uyuni(request, session="first"):
     if request.path != "/rpc/api":
         return None
     parameters, method = xmlrpc.client.loads(request.body)
@@ -34,11 +37,10 @@ def uyuni(request: Request, session: str = "first") -> object:
     return Response(200, xmlrpc.client.dumps(result, methodresponse=True), {"Content-Type": "text/xml"})
 
 
-class UyuniTest(DiscoveryTest):
-    def test_endpoints(self) -> None:
-        api = self.serve(uyuni)
-        component = self.compare("uyuni", {"server": api.url, "username": "user", "password": PASSWORD, "refresh_interval": "1s"}, 3)
-        self.assertEqual(sum(b"auth.login" in request.body for request in api.requests), 2, "each client logs in once")
-        self.check_failures(api, component)
-        api.handler = lambda request: uyuni(request, "second")
-        self.wait_until(lambda: "Could not find session" in self.log.read_text() and not component.error(), "a new session")
+def test_endpoints(discovery):
+    api = discovery.serve(uyuni)
+    component = discovery.compare("uyuni", {"server": api.url, "username": "user", "password": PASSWORD, "refresh_interval": "1s"}, 3)
+    assert sum(b"auth.login" in request.body for request in api.requests) == 2, "each client logs in once"
+    check_failures(api, component)
+    api.routes = lambda request: uyuni(request, "second")
+    wait_for(lambda: "Could not find session" in component.node.output() and not component.error(), "Corten has a new session")
