@@ -1,7 +1,7 @@
 //! The runtime that components are built on.
 //!
 //! ```text
-//! batch, discovery, relabel, states, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery <- ingest <- stateful
+//! batch, discovery, relabel, states, telemetry <- net, trace_tracker <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery <- ingest <- stateful
 //! ```
 
 pub mod batch;
