@@ -100,7 +100,7 @@ impl QueueConsumer {
                     state.resumed();
                 }
                 DispatchEnd::Failed(failure) => {
-                    if state.failing().0 == 0 {
+                    if state.failing().count == 0 {
                         prober = BackendProber::default();
                     }
                     let backoff = self.handle_failure(&mut state, &failure).await;

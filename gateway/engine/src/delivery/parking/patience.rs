@@ -14,12 +14,16 @@ const FAILURES_MIN: u32 = 16;
 /// that is down but for an occasional request.
 const RECORDS_PER_ACCEPTED: u64 = 64;
 
-/// Whether this many consecutive failures in this time have used up a patience.
-pub(in crate::delivery) fn is_used_up(
-    patience: Duration,
-    (failures, elapsed): (u32, Duration),
-) -> bool {
-    failures >= FAILURES_MIN && elapsed >= patience
+/// A number of consecutive failures, and the time since the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ConsecutiveFailures {
+    pub(crate) count: u32,
+    pub(crate) elapsed: Duration,
+}
+
+/// Whether these failures have used up a patience.
+pub(in crate::delivery) fn is_used_up(patience: Duration, failures: ConsecutiveFailures) -> bool {
+    failures.count >= FAILURES_MIN && failures.elapsed >= patience
 }
 
 /// The longest backoff with which enough attempts fit into a patience.
@@ -121,7 +125,11 @@ impl ParkedPatience {
         streak.last = now;
         streak.failures += 1;
 
-        if is_used_up(patience, (streak.failures, now - streak.first)) {
+        let failures = ConsecutiveFailures {
+            count: streak.failures,
+            elapsed: now - streak.first,
+        };
+        if is_used_up(patience, failures) {
             self.waited_end = streak.queue_end;
             self.streak = None;
         }

@@ -36,19 +36,19 @@ impl QueueConsumer {
         }
         self.sender.limit.backed_off();
         state.end_request_backoffs(failure);
-        let (failures, failing_for) = state.failing();
+        let failing = state.failing();
         let backoff = decision.backoff.min(self.backoff_max(failure, state));
 
         self.slot.pair.parked.record_failure(self.slot.location);
         if let Some(order) = &self.order {
-            order.record_failure(failures);
+            order.record_failure(failing.count);
         }
-        if failures > 1 {
+        if failing.count > 1 {
             self.sender.health.record_outage(self.queue.end());
         }
 
-        self.log_failure(failure, backoff, failing_for);
-        self.report_failure(state, failure, backoff, failing_for);
+        self.log_failure(failure, backoff, failing.elapsed);
+        self.report_failure(state, failure, backoff, failing.elapsed);
         if !failure.cause.needs_operator() {
             self.drop_expired(state).boxed().await;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::retryable::{FailureScope, RetryableFailure};
-use crate::delivery::{RetryCause, RetryPolicy};
+use crate::delivery::{RetryCause, RetryPolicy, parking::patience::ConsecutiveFailures};
 
 /// The rounds of failures after which the queue backs off. The pauses between them add up to almost
 /// half a backoff, in which a rate limit refills.
@@ -271,9 +271,12 @@ impl FailurePolicy {
     }
 
     /// The consecutive backoffs of the whole queue, and the time since its requests began to fail.
-    pub(super) fn outage(&self, now: Instant) -> (u32, Duration) {
+    pub(super) fn outage(&self, now: Instant) -> ConsecutiveFailures {
         let elapsed = self.outage.since.map(|since| now - since);
-        (self.outage.backoffs, elapsed.unwrap_or_default())
+        ConsecutiveFailures {
+            count: self.outage.backoffs,
+            elapsed: elapsed.unwrap_or_default(),
+        }
     }
 
     /// Counts a failure of the request itself, and returns its backoff.
@@ -300,8 +303,13 @@ impl FailurePolicy {
             not_before: delay.map(|delay| now + delay),
             cause: Some(failure.cause),
             later_from: Some(self.started),
-            is_suspect: is_suspicious(failure, (count, now - since))
-                && (delay.is_none() || count >= DELAYED_FAILURES_MIN),
+            is_suspect: is_suspicious(
+                failure,
+                ConsecutiveFailures {
+                    count,
+                    elapsed: now - since,
+                },
+            ) && (delay.is_none() || count >= DELAYED_FAILURES_MIN),
             was_passed: failures.was_passed && failures.cause == Some(failure.cause),
         };
         backoff
@@ -350,13 +358,10 @@ impl FailurePolicy {
 }
 
 /// Whether this many consecutive failures in this time may be caused by the data.
-pub(super) fn is_suspicious(
-    failure: &RetryableFailure,
-    (failures, failing_for): (u32, Duration),
-) -> bool {
+pub(super) fn is_suspicious(failure: &RetryableFailure, failures: ConsecutiveFailures) -> bool {
     failure.scope != FailureScope::Backend
-        && failures > 1
-        && (failure.cause.needs_operator() || failing_for >= FAILING_MIN)
+        && failures.count > 1
+        && (failure.cause.needs_operator() || failures.elapsed >= FAILING_MIN)
 }
 
 impl RequestFailures {

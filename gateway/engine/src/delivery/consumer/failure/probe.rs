@@ -85,7 +85,7 @@ impl BackendProber {
     }
 
     pub(super) fn is_due(&self, state: &RetryState) -> bool {
-        let interval = (state.failing().1 / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let interval = (state.failing().elapsed / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
         self.last_round
             .is_none_or(|last| last.elapsed() >= interval)
     }
@@ -113,7 +113,7 @@ impl BackendProber {
         let is_used_up = |patience| patience::is_used_up(patience, failing);
         failure.scope == FailureScope::Items
             && failure.cause.patience().is_some_and(is_used_up)
-            && failing.1 >= 2 * self.overtook_after
+            && failing.elapsed >= 2 * self.overtook_after
             && self.candidates.count(ProbeKind::Overtaking) > 0
     }
 
@@ -123,7 +123,7 @@ impl BackendProber {
         if !self.may_overtake(failure, state) {
             return 0;
         }
-        self.overtook_after = state.failing().1;
+        self.overtook_after = state.failing().elapsed;
         self.overtaking_rounds += 1;
         self.candidates.rewind(ProbeKind::Overtaking);
         FRONT_RECORDS * self.overtaking_rounds

@@ -1,9 +1,6 @@
 //! What a consumer keeps between attempts: the requests to retry, and the state of its failures.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, HashSet};
 
 use tokio::time::Instant;
 
@@ -14,6 +11,7 @@ use crate::delivery::{
         attempt::{progress::RequestProgress, sub_request::SendState},
         pacing::burst::SmallBurst,
     },
+    parking::patience::ConsecutiveFailures,
     settings::RetryPolicy,
 };
 
@@ -163,7 +161,7 @@ impl RetryState {
     }
 
     /// The consecutive backoffs of the whole queue, and the time since its requests began to fail.
-    pub(crate) fn failing(&self) -> (u32, Duration) {
+    pub(crate) fn failing(&self) -> ConsecutiveFailures {
         self.policy.outage(Instant::now())
     }
 

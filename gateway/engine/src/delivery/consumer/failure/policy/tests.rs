@@ -91,6 +91,10 @@ impl TestQueue {
     }
 }
 
+fn consecutive(count: u32, elapsed: Duration) -> ConsecutiveFailures {
+    ConsecutiveFailures { count, elapsed }
+}
+
 #[test]
 fn single_failure_delays_only_its_request() {
     let mut queue = TestQueue::unavailable();
@@ -301,11 +305,11 @@ fn data_is_suspected_after_two_failures_or_four_requested_delays() {
 #[test]
 fn brief_or_backend_wide_failures_do_not_implicate_the_data() {
     let mut failure = TestQueue::unavailable().failure;
-    assert!(!is_suspicious(&failure, (9, SECOND)));
+    assert!(!is_suspicious(&failure, consecutive(9, SECOND)));
     failure.cause = RetryCause::Forbidden;
-    assert!(is_suspicious(&failure, (2, Duration::ZERO)));
+    assert!(is_suspicious(&failure, consecutive(2, Duration::ZERO)));
     failure.scope = FailureScope::Backend;
-    assert!(!is_suspicious(&failure, (9, BACKOFF)));
+    assert!(!is_suspicious(&failure, consecutive(9, BACKOFF)));
 }
 
 #[test]
@@ -315,5 +319,8 @@ fn operator_who_resumes_delivery_starts_a_new_outage() {
     queue.back_off();
     queue.now += BACKOFF;
     queue.policy.resumed();
-    assert_eq!(queue.policy.outage(queue.now), (1, Duration::ZERO));
+    assert_eq!(
+        queue.policy.outage(queue.now),
+        consecutive(1, Duration::ZERO)
+    );
 }
