@@ -185,19 +185,22 @@ impl QueueConsumer {
             prober.rounds.min(PROBES_MAX)
         };
         let is_about_items = failure.scope == FailureScope::Items;
+        let item_probes = if is_about_items { probes } else { 0 };
         let overtaking = if !is_about_items {
             0
         } else if format.has_series() {
             prober.overtaking_probes(failure, state)
+        } else if timing == ProbeTiming::AfterFailure || !format.is_ordered() {
+            probes
         } else {
-            probes * usize::from(timing == ProbeTiming::AfterFailure || !format.is_ordered())
+            0
         };
 
         // The longer after the failure a probe overtakes older data, the likelier it ends an outage.
         for (kind, probes) in [
             (ProbeKind::OtherClient, probes),
             (ProbeKind::Overtaking, overtaking),
-            (ProbeKind::Item, probes * usize::from(is_about_items)),
+            (ProbeKind::Item, item_probes),
         ] {
             for _ in 0..probes.min(prober.candidates.count(kind)) {
                 let Some(candidate) = prober.candidates.next(kind) else {
@@ -218,15 +221,20 @@ impl QueueConsumer {
         false
     }
 
-    /// Reads further into the queue.
-    async fn find_candidates(&self, prober: &mut BackendProber, state: &RetryState) -> Option<()> {
+    /// Reads further into the queue. It stops at a record that cannot be read, or has to wait.
+    async fn find_candidates(&self, prober: &mut BackendProber, state: &RetryState) {
         let _scanning = self.sender.permits.acquire_scan().await;
-        let mut peeker = QueuePeeker::new(&self.queue, prober.candidates.scan_position()?);
+        let Some(from) = prober.candidates.scan_position() else {
+            return;
+        };
+        let mut peeker = QueuePeeker::new(&self.queue, from);
         let is_parked = self.slot.location.is_parked();
         let mut bytes = 0;
 
         while bytes < SCAN_BYTES && prober.candidates.scan_position().is_some() {
-            let first = peeker.next().await?;
+            let Some(first) = peeker.next().await else {
+                break;
+            };
             if state
                 .request_start(first.position)
                 .is_some_and(|start| start < first.position)
@@ -234,10 +242,12 @@ impl QueueConsumer {
                 continue;
             }
             if self.lacks_turn(&first) {
-                return None;
+                break;
             }
 
-            let (request, mut progress) = self.peek_request(&first, state).await?;
+            let Some((request, mut progress)) = self.peek_request(&first, state).await else {
+                break;
+            };
             self.divert_held_origins(&request, &mut progress);
             bytes += request.plain_bytes();
 
@@ -246,9 +256,11 @@ impl QueueConsumer {
                 candidates.scan(&request, &mut progress, is_parked);
                 candidates
             });
-            prober.candidates = scanned.await.ok()?;
+            let Ok(candidates) = scanned.await else {
+                break;
+            };
+            prober.candidates = candidates;
         }
-        Some(())
     }
 
     /// Whether a record has to wait for older data in another queue.
