@@ -33,7 +33,7 @@ const REQUEST_SAMPLES: usize = 2000;
 pub fn replay(options: &ReplayOptions) -> ExitCode {
     match block_on(replay_segments(options)) {
         Ok(sent) => match write_out(&format!("{}\n", sent.describe())) {
-            Ok(()) if sent.account.refused.is_empty() => ExitCode::SUCCESS,
+            Ok(()) if sent.account.rejected.is_empty() => ExitCode::SUCCESS,
             Ok(()) => ExitCode::FAILURE,
             Err(reason) => fail(reason),
         },
@@ -204,12 +204,12 @@ impl ReplayState {
         self.count = 0;
         let series = std::mem::take(&mut self.waiting).into_values().collect();
         let account = self.endpoint.write(merge_duplicates(series)).await?;
-        for (reason, refusal) in &account.refused {
+        for (reason, rejected) in &account.rejected {
             // Print each reason only once, because every sample may be rejected.
-            if !self.sent.account.refused.contains_key(reason) {
+            if !self.sent.account.rejected.contains_key(reason) {
                 self.print_notice(&format!(
                     "the backend rejected samples: {}",
-                    refusal.message
+                    rejected.message
                 ));
             }
         }
@@ -239,18 +239,21 @@ fn merge_duplicates(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
 
 impl ReplaySummary {
     fn describe(&self) -> String {
-        let mut text = format!("{} samples were sent", self.account.taken);
+        let mut text = format!("{} samples were sent", self.account.accepted);
         if let Ok(newest) = Timestamp::from_millisecond(self.newest)
             && self.newest > 0
         {
             text += &format!("; the newest sample in the WAL is from {newest}");
         }
-        for (reason, refusal) in &self.account.refused {
-            if refusal.samples > 0 {
-                text += &format!("; {} were rejected ({reason})", refusal.samples);
+        for (reason, rejected) in &self.account.rejected {
+            if rejected.samples > 0 {
+                text += &format!("; {} were rejected ({reason})", rejected.samples);
             }
-            if refusal.among > 0 {
-                text += &format!("; some of {} were rejected ({reason})", refusal.among);
+            if rejected.partly_stored > 0 {
+                text += &format!(
+                    "; some of {} were rejected ({reason})",
+                    rejected.partly_stored
+                );
             }
         }
         if self.unknown > 0 {
@@ -264,7 +267,7 @@ impl ReplaySummary {
 
     /// Adds the progress so far to an error message.
     fn with_progress(&self, reason: &str) -> String {
-        match self.account.taken {
+        match self.account.accepted {
             0 => reason.to_owned(),
             accepted => format!(
                 "{reason}\n{accepted} samples were already sent; a rerun sends the rest, and the \

@@ -43,9 +43,9 @@ const CONCURRENCY: usize = 16;
 /// Counts of accepted and rejected samples.
 #[derive(Debug, Default)]
 pub(super) struct SampleCounts {
-    pub(super) taken: u64,
+    pub(super) accepted: u64,
     /// Rejections by reason.
-    pub(super) refused: BTreeMap<&'static str, RejectedSamples>,
+    pub(super) rejected: BTreeMap<&'static str, RejectedSamples>,
 }
 
 /// The samples that were rejected for one reason.
@@ -55,20 +55,20 @@ pub(super) struct RejectedSamples {
     pub(super) samples: u64,
     /// Number of samples in partially accepted requests, where the backend did not identify the
     /// rejected ones.
-    pub(super) among: u64,
+    pub(super) partly_stored: u64,
     /// The backend's first error message.
     pub(super) message: String,
 }
 
 impl SampleCounts {
     pub(super) fn add(&mut self, other: Self) {
-        self.taken += other.taken;
-        for (reason, refusal) in other.refused {
-            let sum = self.refused.entry(reason).or_default();
-            sum.samples += refusal.samples;
-            sum.among += refusal.among;
+        self.accepted += other.accepted;
+        for (reason, rejected) in other.rejected {
+            let sum = self.rejected.entry(reason).or_default();
+            sum.samples += rejected.samples;
+            sum.partly_stored += rejected.partly_stored;
             if sum.message.is_empty() {
-                sum.message = refusal.message;
+                sum.message = rejected.message;
             }
         }
     }
@@ -79,7 +79,7 @@ pub(super) struct RemoteWriteEndpoint {
     client: HttpClient,
     url: Uri,
     headers: HeaderMap,
-    free: Semaphore,
+    request_permits: Semaphore,
 }
 
 /// The endpoint rejects requests regardless of their samples, so the replay cannot continue.
@@ -92,9 +92,9 @@ pub(super) struct EndpointError {
 
 /// The outcome of a request.
 enum SendOutcome {
-    Taken,
+    Accepted,
     TooLarge(String),
-    Refused(Rejection),
+    Rejected(Rejection),
 }
 
 impl RemoteWriteEndpoint {
@@ -119,7 +119,7 @@ impl RemoteWriteEndpoint {
             client,
             url,
             headers,
-            free: Semaphore::new(CONCURRENCY),
+            request_permits: Semaphore::new(CONCURRENCY),
         })
     }
 
@@ -137,12 +137,12 @@ impl RemoteWriteEndpoint {
 
             let samples = series.iter().map(count_samples).sum();
             let (reason, message, stored_valid_items) = match self.send(&series, samples).await? {
-                SendOutcome::Taken => {
-                    counts.taken = samples;
+                SendOutcome::Accepted => {
+                    counts.accepted = samples;
                     return Ok(counts);
                 }
                 SendOutcome::TooLarge(message) => ("too_large", message, false),
-                SendOutcome::Refused(rejection) => (
+                SendOutcome::Rejected(rejection) => (
                     rejection.reason,
                     rejection.message,
                     rejection.valid_items == ValidItemsOutcome::Stored,
@@ -164,19 +164,19 @@ impl RemoteWriteEndpoint {
                 return Ok(counts);
             }
 
-            let (samples, among) = if stored_valid_items && samples > 1 {
+            let (samples, partly_stored) = if stored_valid_items && samples > 1 {
                 (0, samples)
             } else {
                 (samples, 0)
             };
-            let refusal = RejectedSamples {
+            let rejected = RejectedSamples {
                 samples,
-                among,
+                partly_stored,
                 message,
             };
             // A request with only exemplars has no samples to count.
-            if refusal.samples + refusal.among > 0 {
-                counts.refused.insert(reason, refusal);
+            if rejected.samples + rejected.partly_stored > 0 {
+                counts.rejected.insert(reason, rejected);
             }
             Ok(counts)
         })
@@ -191,7 +191,7 @@ impl RemoteWriteEndpoint {
         let plain = request.encode_to_vec();
         let mut body = Codec::Snappy.compress(&plain);
         let mut has_exemplars = true;
-        let _permit = self.free.acquire().await;
+        let _permit = self.request_permits.acquire().await;
         let mut backoff = BACKOFF;
         loop {
             let response = self.client.post_whole(
@@ -229,7 +229,7 @@ impl RemoteWriteEndpoint {
                             continue;
                         }
                         ResponseClass::ExemplarRejected { message } => {
-                            return Ok(SendOutcome::Refused(Rejection {
+                            return Ok(SendOutcome::Rejected(Rejection {
                                 reason: "invalid",
                                 message,
                                 ..Rejection::default()
@@ -238,17 +238,17 @@ impl RemoteWriteEndpoint {
                         ResponseClass::Known(verdict) => match verdict {
                             DeliveryVerdict::Delivered
                             | DeliveryVerdict::Itemized(_)
-                            | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Taken),
+                            | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Accepted),
                             DeliveryVerdict::TooLarge { after, message } => {
                                 tokio::time::sleep(after.unwrap_or_default()).await;
                                 return Ok(SendOutcome::TooLarge(message));
                             }
-                            DeliveryVerdict::Rejected(mut refused) => {
+                            DeliveryVerdict::Rejected(mut rejection) => {
                                 if !has_exemplars {
                                     // The first request has stored the valid samples.
-                                    refused.valid_items = ValidItemsOutcome::Stored;
+                                    rejection.valid_items = ValidItemsOutcome::Stored;
                                 }
-                                return Ok(SendOutcome::Refused(refused));
+                                return Ok(SendOutcome::Rejected(rejection));
                             }
                             DeliveryVerdict::Retry { cause, message, .. }
                                 if cause.needs_operator() =>

@@ -99,8 +99,8 @@ async fn replays_only_samples_missing_from_backend() {
     let sent = replay_segments(&parse_options(directory.path(), &flags))
         .await
         .unwrap();
-    assert_eq!((sent.account.taken, sent.unknown), (4950, 0));
-    assert_eq!(sent.account.refused["out_of_order"].samples, 50);
+    assert_eq!((sent.account.accepted, sent.unknown), (4950, 0));
+    assert_eq!(sent.account.rejected["out_of_order"].samples, 50);
     assert_eq!(sent.newest, START_MILLIS + 5999);
 
     let accepted = accepted.lock();
