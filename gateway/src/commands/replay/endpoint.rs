@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use prost::Message;
 use protos::prometheus::{
@@ -95,6 +96,14 @@ enum SendOutcome {
     Accepted,
     TooLarge(String),
     Rejected(Rejection),
+}
+
+/// The outcome of one attempt to send a request.
+enum AttemptOutcome {
+    /// No response arrived, for this reason.
+    Unanswered(String),
+    ExemplarRejected(String),
+    Verdict(DeliveryVerdict),
 }
 
 impl RemoteWriteEndpoint {
@@ -194,79 +203,90 @@ impl RemoteWriteEndpoint {
         let _permit = self.request_permits.acquire().await;
         let mut backoff = BACKOFF;
         loop {
-            let response = self.client.post_whole(
-                &self.url,
-                &self.headers,
-                body.clone(),
-                TIMEOUT,
-                RESPONSE_BYTES_MAX,
-            );
-            let (after, cause) = match response.await {
-                Err(error) => (None, error.to_string()),
-                Ok(response) => {
-                    let (head, response_body) = response.into_parts();
-                    if head.status == StatusCode::NOT_FOUND {
-                        return Err(
-                            self.rejection_error("404 Not Found; check the remote write path")
-                        );
-                    }
-
-                    let response = WriteResponse {
-                        sent: Version::V1,
-                        items,
-                        status: head.status,
-                        headers: head.headers,
-                        body: response_body,
-                        retries_429: true,
-                    };
-                    match response.classify() {
-                        ResponseClass::UnknownMessage { message } => {
-                            return Err(self.rejection_error(&message));
-                        }
-                        ResponseClass::ExemplarRejected { .. } if has_exemplars => {
-                            body = Codec::Snappy.compress(&newest_samples(&plain).0);
-                            has_exemplars = false;
-                            continue;
-                        }
-                        ResponseClass::ExemplarRejected { message } => {
-                            return Ok(SendOutcome::Rejected(Rejection {
-                                reason: "invalid",
-                                message,
-                                ..Rejection::default()
-                            }));
-                        }
-                        ResponseClass::Known(verdict) => match verdict {
-                            DeliveryVerdict::Delivered
-                            | DeliveryVerdict::Itemized(_)
-                            | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Accepted),
-                            DeliveryVerdict::TooLarge { after, message } => {
-                                tokio::time::sleep(after.unwrap_or_default()).await;
-                                return Ok(SendOutcome::TooLarge(message));
-                            }
-                            DeliveryVerdict::Rejected(mut rejection) => {
-                                if !has_exemplars {
-                                    // The first request has stored the valid samples.
-                                    rejection.valid_items = ValidItemsOutcome::Stored;
-                                }
-                                return Ok(SendOutcome::Rejected(rejection));
-                            }
-                            DeliveryVerdict::Retry { cause, message, .. }
-                                if cause.needs_operator() =>
-                            {
-                                return Err(self.rejection_error(&message));
-                            }
-                            DeliveryVerdict::Retry { after, message, .. } => (after, message),
-                        },
-                    }
+            let verdict = match self.post(&body, items).await? {
+                AttemptOutcome::Unanswered(cause) => {
+                    self.wait_for_retry(backoff.next_delay(), &cause).await;
+                    continue;
                 }
+                AttemptOutcome::ExemplarRejected(_) if has_exemplars => {
+                    body = Codec::Snappy.compress(&newest_samples(&plain).0);
+                    has_exemplars = false;
+                    continue;
+                }
+                AttemptOutcome::ExemplarRejected(message) => {
+                    return Ok(SendOutcome::Rejected(Rejection {
+                        reason: "invalid",
+                        message,
+                        ..Rejection::default()
+                    }));
+                }
+                AttemptOutcome::Verdict(verdict) => verdict,
             };
-            let wait = after.unwrap_or_else(|| backoff.next_delay());
-            print_notice(&format!(
-                "{}: {cause}; retrying in {wait:.1?}",
-                printable_url(&self.url)
-            ));
-            tokio::time::sleep(wait).await;
+
+            match verdict {
+                DeliveryVerdict::Delivered
+                | DeliveryVerdict::Itemized(_)
+                | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Accepted),
+                DeliveryVerdict::TooLarge { after, message } => {
+                    tokio::time::sleep(after.unwrap_or_default()).await;
+                    return Ok(SendOutcome::TooLarge(message));
+                }
+                DeliveryVerdict::Rejected(mut rejection) => {
+                    if !has_exemplars {
+                        // The first request has stored the valid samples.
+                        rejection.valid_items = ValidItemsOutcome::Stored;
+                    }
+                    return Ok(SendOutcome::Rejected(rejection));
+                }
+                DeliveryVerdict::Retry { cause, message, .. } if cause.needs_operator() => {
+                    return Err(self.rejection_error(&message));
+                }
+                DeliveryVerdict::Retry { after, message, .. } => {
+                    let delay = after.unwrap_or_else(|| backoff.next_delay());
+                    self.wait_for_retry(delay, &message).await;
+                }
+            }
         }
+    }
+
+    /// Makes one attempt, and classifies the response.
+    async fn post(&self, body: &Bytes, items: u64) -> Result<AttemptOutcome, EndpointError> {
+        let response = self.client.post_whole(
+            &self.url,
+            &self.headers,
+            body.clone(),
+            TIMEOUT,
+            RESPONSE_BYTES_MAX,
+        );
+        let (head, body) = match response.await {
+            Ok(response) => response.into_parts(),
+            Err(error) => return Ok(AttemptOutcome::Unanswered(error.to_string())),
+        };
+        if head.status == StatusCode::NOT_FOUND {
+            return Err(self.rejection_error("404 Not Found; check the remote write path"));
+        }
+
+        let response = WriteResponse {
+            sent: Version::V1,
+            items,
+            status: head.status,
+            headers: head.headers,
+            body,
+            retries_429: true,
+        };
+        match response.classify() {
+            ResponseClass::UnknownMessage { message } => Err(self.rejection_error(&message)),
+            ResponseClass::ExemplarRejected { message } => {
+                Ok(AttemptOutcome::ExemplarRejected(message))
+            }
+            ResponseClass::Known(verdict) => Ok(AttemptOutcome::Verdict(verdict)),
+        }
+    }
+
+    async fn wait_for_retry(&self, delay: Duration, cause: &str) {
+        let url = printable_url(&self.url);
+        print_notice(&format!("{url}: {cause}; retrying in {delay:.1?}"));
+        tokio::time::sleep(delay).await;
     }
 
     fn rejection_error(&self, message: &str) -> EndpointError {
