@@ -135,7 +135,7 @@ mod tests {
     use super::{delta::tests::profile, *};
 
     #[test]
-    fn is_whole_matches_field_iterator() {
+    fn is_well_formed_matches_field_iterator() {
         const BYTES: [u8; 8] = [0, 1, 2, 0x08, 0x0a, 0x0d, 0x80, 0x88];
         for number in 0..8_usize.pow(6) {
             let bytes: [u8; 6] = std::array::from_fn(|at| BYTES[number >> (3 * at) & 7]);

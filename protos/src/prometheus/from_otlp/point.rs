@@ -11,6 +11,17 @@ use crate::{DataPoint, MetricKind as Kind};
 /// Enough for the SDKs' default histograms.
 const USUAL_BUCKETS: usize = 16;
 
+/// Field numbers of `HistogramDataPoint`.
+const BUCKET_COUNTS: u32 = 6;
+const EXPLICIT_BOUNDS: u32 = 7;
+
+/// Field number of `SummaryDataPoint`.
+const QUANTILE_VALUES: u32 = 6;
+
+/// Field numbers of `SummaryDataPoint.ValueAtQuantile`.
+const QUANTILE: u32 = 1;
+const VALUE: u32 = 2;
+
 impl Converter {
     /// Encodes the labels that all series of a point have.
     pub(super) fn label_point<'a>(
@@ -202,9 +213,9 @@ impl Converter {
         let mut exemplars = &mut exemplars[..];
 
         let mut buckets: Vec<(f64, u64)> = Vec::with_capacity(USUAL_BUCKETS);
-        let all = fixed64s(bytes, 7)
+        let all = fixed64s(bytes, EXPLICIT_BOUNDS)
             .map(f64::from_bits)
-            .zip(fixed64s(bytes, 6));
+            .zip(fixed64s(bytes, BUCKET_COUNTS));
         buckets.extend(all.filter(|(bound, _)| bound.is_finite()));
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         // Equal bounds would give one series two values for the same timestamp.
@@ -248,9 +259,9 @@ impl Converter {
         self.set_suffixed_name(name, "_count");
         self.number(request, fields.value, times, &[])?;
         self.point_labels.set_name(name);
-        for (index, quantile) in field::all(bytes, 6).enumerate() {
-            let value = f64::from_bits(field::fixed64(quantile, 2));
-            let quantile = f64::from_bits(field::fixed64(quantile, 1));
+        for (index, quantile) in field::all(bytes, QUANTILE_VALUES).enumerate() {
+            let value = f64::from_bits(field::fixed64(quantile, VALUE));
+            let quantile = f64::from_bits(field::fixed64(quantile, QUANTILE));
             self.point_labels.set_bound(index, quantile);
             self.number(request, value, times.without_start(), &[])?;
         }
