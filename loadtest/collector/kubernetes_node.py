@@ -13,7 +13,8 @@ from io import FileIO
 from pathlib import Path
 from random import Random
 
-from standin import Standin
+from e2e.harness import MockBackend
+from e2e.kubernetes.mock_api import MockApiServer
 from telemetry import generate_pod_name
 
 PODS = 100
@@ -44,10 +45,10 @@ class KubernetesNode:
         self.logs: list[FileIO] = []
         self.written_lines = 0
 
-        self.api = Standin()
-        stack.callback(self.api.server.server_close)
-        stack.callback(self.api.server.shutdown)
-        self.url = f"http://127.0.0.1:{self.api.server.server_port}"
+        self.api = MockApiServer()
+        server = MockBackend(self.api, keep_requests=False).start()
+        stack.callback(server.close)
+        self.url = server.url
         self.api.set("/api/v1/nodes", {"metadata": {"name": "node"}})
         self.api.set("/api/v1/namespaces", {"metadata": {"name": "shop"}})
 

@@ -1,179 +1,44 @@
-"""Tests the Kubernetes components against an API server, by checking the data that reaches a mock backend."""
+"""The Kubernetes components against kube-apiserver, with only the documented permissions.
+
+Covers each discovery role, custom resources, logs, events, rules and attributes, across a token rotation and a restart.
+"""
 
 import json
-import os
-import subprocess
-import sys
-import tempfile
-import threading
-import time
-import urllib.error
-import urllib.parse
-import urllib.request
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections import Counter
 
-from cluster import HOST, Cluster, Kubelet, free, until
-from wire import fields, unsnap
+import cramjam
+import pytest
 
-MONITORING = "monitoring.coreos.com"
-READ = ["get", "list", "watch"]
-RULES = [
-    {
-        "apiGroups": [""],
-        "resources": ["pods", "pods/log", "services", "endpoints", "nodes", "namespaces"],
-        "verbs": READ,
-    },
-    {"apiGroups": [""], "resources": ["events", "secrets", "configmaps"], "verbs": READ},
-    {
-        "apiGroups": ["discovery.k8s.io", "networking.k8s.io"],
-        "resources": ["endpointslices", "ingresses"],
-        "verbs": READ,
-    },
-    {"apiGroups": ["apps"], "resources": ["replicasets"], "verbs": READ},
-    {"apiGroups": [MONITORING, "monitoring.grafana.com"], "resources": ["*"], "verbs": READ},
+from e2e.harness import Response, http, wait_until
+from e2e.harness.programs import KUBERNETES
+from e2e.harness.wire import fields
+from e2e.kubernetes.cluster import ACCOUNT, HOST, ApiServer, create_bridge
+from e2e.kubernetes.manifests import MONITORING, event, monitored_service, pod
+from e2e.kubernetes.mock_kubelet import MockKubelet
+
+pytestmark = [
+    pytest.mark.suite("kubernetes", part="kubernetes"),
+    pytest.mark.needs(KUBERNETES),
+    pytest.mark.namespaces("net"),
 ]
-# The API server adds its own service.
+
+READABLE = [
+    ([""], ["pods", "pods/log", "services", "endpoints", "nodes", "namespaces", "events", "secrets", "configmaps"]),
+    (["discovery.k8s.io", "networking.k8s.io"], ["endpointslices", "ingresses"]),
+    (["apps"], ["replicasets"]),
+    ([MONITORING, "monitoring.grafana.com"], ["*"]),
+]
+CUSTOM_RESOURCES = [
+    *((MONITORING, "v1", kind) for kind in ("ServiceMonitor", "PodMonitor", "Probe", "PrometheusRule")),
+    (MONITORING, "v1alpha1", "ScrapeConfig"),
+    ("monitoring.grafana.com", "v1alpha2", "PodLogs"),
+]
+# The number of targets of each role. The API server adds its own service.
 ROLES = {"node": 1, "pod": 2, "service": 2, "endpoints": 2, "endpointslice": 2, "ingress": 1}
-PODS = 500  # that come and go
+SHORT_LIVED_PODS = 500
 
 
-class Backend(BaseHTTPRequestHandler):
-    """A mock of Loki, remote write, OTLP, a ruler and a scrape target."""
-
-    protocol_version = "HTTP/1.1"
-    lines, series, resources, rules = [], [], [], {}
-
-    def answer(self, status=200, body=b""):
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def do_GET(self):
-        if "/rules" in self.path:
-            groups = {name: [group] for name, group in self.rules.items()}
-            return self.answer(200, json.dumps(groups).encode())
-        return self.answer(200, b"works 1\n")
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        if self.path == "/loki/api/v1/push":
-            for stream in fields(unsnap(body), 1):
-                self.lines.extend(fields(entry, 2)[0].decode() for entry in fields(stream, 2))
-        elif self.path == "/api/v1/write":
-            for series in fields(unsnap(body), 1):
-                labels = [[fields(label, part)[0].decode() for part in (1, 2)] for label in fields(series, 1)]
-                self.series.append(dict(labels))
-        elif "/rules/" in self.path:
-            self.rules[urllib.parse.unquote(self.path.split("/rules/")[1])] = json.loads(body)
-            return self.answer(202)
-        else:
-            self.resources.append(body.decode())
-        return self.answer()
-
-    def log_message(self, *_):
-        pass
-
-
-def pod(name, address=HOST, port=80):
-    container = {"name": "main", "image": "web:1", "ports": [{"name": "http", "containerPort": port}]}
-    running = {
-        "name": "main",
-        "image": "web:1",
-        "imageID": "",
-        "ready": True,
-        "restartCount": 0,
-        "state": {"running": {}},
-    }
-    return {
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": "shop", "labels": {"app": name.split("-")[0]}},
-        "spec": {"nodeName": "one", "restartPolicy": "Always", "containers": [container]},
-        "status": {
-            "phase": "Running",
-            "podIP": address,
-            "containerStatuses": [{**running, "containerID": f"containerd://{name}"}],
-        },
-    }
-
-
-def event(message):
-    moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    about = {"kind": "Pod", "name": "web-1", "namespace": "shop"}
-    metadata = {"name": message, "namespace": "shop"}
-    return {"kind": "Event", "metadata": metadata, "involvedObject": about, "message": message, "lastTimestamp": moment}
-
-
-def objects(port, kubelet_port):
-    """Returns a service with one pod, and the resources that select its metrics and logs."""
-    labels = {"app": "web"}
-    of_web = {"name": "web", "namespace": "shop", "labels": labels}
-    target = {"kind": "Pod", "name": "web-1", "namespace": "shop"}
-    ports = [{"name": "http", "port": port, "protocol": "TCP"}]
-    selector = {"matchLabels": labels}
-    backend = {"service": {"name": "web", "port": {"name": "http"}}}
-    rule = {"host": "localhost", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
-    password = {"username": {"name": "login", "key": "user"}, "password": {"name": "login", "key": "password"}}
-    custom = [
-        (
-            "ServiceMonitor",
-            "v1",
-            {"selector": selector, "endpoints": [{"port": "http", "interval": "1s", "basicAuth": password}]},
-        ),
-        ("PodMonitor", "v1", {"selector": selector, "podMetricsEndpoints": [{"portNumber": port, "interval": "1s"}]}),
-        (
-            "Probe",
-            "v1",
-            {"interval": "1s", "prober": {"url": f"127.0.0.1:{port}"}, "targets": {"staticConfig": {"static": ["a"]}}},
-        ),
-        ("ScrapeConfig", "v1alpha1", {"scrapeInterval": "1s", "staticConfigs": [{"targets": [f"127.0.0.1:{port}"]}]}),
-        ("PrometheusRule", "v1", {"groups": [{"name": "g", "rules": [{"record": "r", "expr": "up"}]}]}),
-    ]
-    return [
-        {"kind": "Namespace", "metadata": {"name": "shop"}},
-        {
-            "kind": "Node",
-            "metadata": {"name": "one"},
-            "status": {
-                "addresses": [{"type": "InternalIP", "address": HOST}],
-                "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet_port}},
-            },
-        },
-        pod("web-1", port=port),
-        pod("db-1", "192.0.2.2"),
-        {"kind": "Service", "metadata": of_web, "spec": {"selector": labels, "ports": ports}},
-        {
-            "kind": "Endpoints",
-            "metadata": of_web,
-            "subsets": [{"addresses": [{"ip": HOST, "targetRef": target}], "ports": ports}],
-        },
-        {
-            "kind": "EndpointSlice",
-            "metadata": {**of_web, "labels": {"kubernetes.io/service-name": "web"}},
-            "addressType": "IPv4",
-            "endpoints": [{"addresses": [HOST], "targetRef": target}],
-            "ports": ports,
-        },
-        {"kind": "Ingress", "metadata": of_web, "spec": {"rules": [rule]}},
-        {
-            "kind": "Secret",
-            "metadata": {"name": "login", "namespace": "shop"},
-            "data": {"user": "bWU=", "password": "bWU="},
-        },
-        *(
-            {"apiVersion": f"{MONITORING}/{version}", "kind": kind, "metadata": of_web, "spec": spec}
-            for kind, version, spec in custom
-        ),
-        {
-            "apiVersion": "monitoring.grafana.com/v1alpha2",
-            "kind": "PodLogs",
-            "metadata": of_web,
-            "spec": {"selector": {"matchLabels": {"app": "db"}}, "namespaceSelector": {}},
-        },
-    ]
-
-
-def configuration(kubeconfig, kubelet, ca_file, backend, otlp):
+def format_config(kubeconfig, kubelet, ca_file, backend):
     client = f'client {{\n\t\tkubeconfig_file = "{kubeconfig}"\n\t}}'
     discoveries = "".join(
         f'discovery.kubernetes "{role}" {{\n\trole = "{role}"\n\tkubeconfig_file = "{kubeconfig}"\n}}\n'
@@ -237,7 +102,7 @@ mimir.rules.kubernetes "all" {{
 
 otelcol.receiver.otlp "in" {{
 	http {{
-		endpoint = "{HOST}:{otlp}"
+		endpoint = "{HOST}:4318"
 	}}
 
 	output {{
@@ -264,138 +129,132 @@ otelcol.exporter.otlphttp "out" {{
 """
 
 
-class Test:
-    def __init__(self, corten, folder):
-        self.folder, self.log = folder, open(f"{folder}/log", "w")
-        self.cluster = Cluster(folder, self.log)
-        self.corten, self.running = corten, None
-        self.admin, self.otlp = free(), free()
-        self.backend = ThreadingHTTPServer(("", 0), Backend)
-        self.backend.daemon_threads = True
-        self.backend.handle_error = lambda *_: None
-        threading.Thread(target=self.backend.serve_forever, daemon=True).start()
+class ReceivedData:
+    """A handler that stands in for Loki, remote write, OTLP, a ruler and a scrape target."""
 
-    def page(self, path):
-        try:
-            return urllib.request.urlopen(f"http://127.0.0.1:{self.admin}{path}", timeout=10).read().decode()
-        except OSError:
-            return None
+    def __init__(self):
+        self.lines, self.series, self.otlp_requests, self.rules = [], [], [], {}
+
+    def __call__(self, request):
+        if request.method == "GET":
+            return {name: [group] for name, group in self.rules.items()} if "/rules" in request.path else "works 1\n"
+        if "/rules/" in request.path:
+            self.rules[request.path.split("/rules/")[1]] = json.loads(request.body)
+            return Response(202)
+
+        if request.path == "/loki/api/v1/push":
+            for stream in fields(bytes(cramjam.snappy.decompress_raw(request.body)), 1):
+                self.lines.extend(fields(entry, 2)[0].decode() for entry in fields(stream, 2))
+        elif request.path == "/api/v1/write":
+            for series in fields(request.decompressed(), 1):
+                self.series.append({fields(pair, 1)[0].decode(): fields(pair, 2)[0].decode() for pair in fields(series, 1)})
+        else:
+            self.otlp_requests.append(request.body.decode())
+        return None
+
+
+class MonitoredCluster:
+    def __init__(self, testbed):
+        create_bridge(testbed)
+        self.api, self.kubelet, self.received = ApiServer(testbed), MockKubelet(), ReceivedData()
+        self.token_file = testbed.directory / "token"
+        self.start_api_server(token="first")
+        kubelet = testbed.backend(self.kubelet, host=HOST, tls=self.api.certificates.server_context())
+        backend = testbed.backend(self.received, host="0.0.0.0")
+
+        for resource in CUSTOM_RESOURCES:
+            self.api.define(*resource)
+        verbs = ["get", "list", "watch"]
+        self.api.grant(*({"apiGroups": groups, "resources": resources, "verbs": verbs} for groups, resources in READABLE))
+        self.api.create(*monitored_service(backend.port, kubelet.port))
+
+        kubeconfig = self.api.write_kubeconfig("corten.conf", tokenFile=str(self.token_file))
+        config = format_config(kubeconfig, kubelet.tls_url, self.api.certificates.ca_file, f"http://127.0.0.1:{backend.port}")
+        self.node = testbed.node(config, flags={"stability.level": "experimental"}, environment={"KUBECONFIG": kubeconfig})
+        self.kubelet.pods.append(pod("web-1"))
+
+    def start_api_server(self, token):
+        """Invalidates the previous token of the service account."""
+        self.api.tokens = {old: user for old, user in self.api.tokens.items() if ACCOUNT not in user}
+        self.api.tokens[token] = f"{ACCOUNT},2"
+        self.token_file.write_text(token)
+        self.api.start()
 
     def targets(self, component):
-        """Returns the addresses that a component has discovered."""
-        exports = json.loads(self.page(f"/api/v0/web/components/discovery.{component}"))["exports"]
-        targets = exports[0]["value"]["value"]
-        found = ({pair["key"]: pair["value"]["value"] for pair in target["value"]} for target in targets)
-        return sorted(target["__address__"] for target in found)
+        """The addresses that a discovery component exports."""
+        exports = self.node.request(f"/api/v0/web/components/discovery.{component}").json()["exports"]
+        targets = ({pair["key"]: pair["value"]["value"] for pair in one["value"]} for one in exports[0]["value"]["value"])
+        return sorted(target["__address__"] for target in targets)
 
-    def use(self, token):
-        """Rotates the service account token and invalidates the old one."""
-        self.cluster.save_token(token)
-        with open(f"{self.folder}/token", "w") as file:
-            file.write(token)
+    def wait_for_targets(self, component, count):
+        wait_until(lambda: len(self.targets(component)) == count, f"discovery.{component} has {count} targets")
 
-    def start(self):
-        self.use("first")
-        self.cluster.start()
-        self.cluster.define(MONITORING, "v1", "ServiceMonitor", "PodMonitor", "Probe", "PrometheusRule")
-        self.cluster.define(MONITORING, "v1alpha1", "ScrapeConfig")
-        self.cluster.define("monitoring.grafana.com", "v1alpha2", "PodLogs")
-        subject = {"kind": "ServiceAccount", "name": "corten", "namespace": "default"}
-        role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "corten"}
-        self.cluster.create(
-            {"kind": "ClusterRole", "metadata": {"name": "corten"}, "rules": RULES},
-            {"kind": "ClusterRoleBinding", "metadata": {"name": "corten"}, "roleRef": role, "subjects": [subject]},
-            *objects(self.backend.server_port, self.cluster.kubelet.server_port),
-        )
-        kubeconfig = f"{self.folder}/kubeconfig"
-        with open(kubeconfig, "w") as file:
-            cluster = {"server": self.cluster.url, "certificate-authority": self.cluster.authority}
-            named = {
-                "clusters": [{"name": "c", "cluster": cluster}],
-                "users": [{"name": "c", "user": {"tokenFile": f"{self.folder}/token"}}],
-                "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
-            }
-            json.dump({"apiVersion": "v1", "kind": "Config", "current-context": "c", **named}, file)
-        with open(f"{self.folder}/config.alloy", "w") as file:
-            kubelet = f"https://{HOST}:{self.cluster.kubelet.server_port}"
-            backend = f"http://127.0.0.1:{self.backend.server_port}"
-            file.write(configuration(kubeconfig, kubelet, self.cluster.authority, backend, self.otlp))
-        command = [self.corten, "run", f"{self.folder}/config.alloy", "--stability.level=experimental"]
-        command += [f"--server.http.listen-addr=127.0.0.1:{self.admin}", f"--storage.path={self.folder}/data"]
-        environment = {**os.environ, "KUBECONFIG": kubeconfig}
-        self.running = subprocess.Popen(command, stdout=self.log, stderr=self.log, env=environment)
-        until("the gateway is ready", lambda: self.page("/-/ready"))
+    def check_delivery(self, text):
+        """Produces a log line, an event and an OTLP request, and waits until all arrive."""
+        lines, otlp_requests = self.received.lines, self.received.otlp_requests
+        self.kubelet.write("shop/web-1/main", f"web {text}")
+        self.api.create(event(text))
+        wait_until(lambda: f"web {text}" in lines, f"the log line {text!r} arrives")
+        wait_until(lambda: any(f'msg="{text}"' in line for line in lines), f"the event {text!r} arrives")
 
-    def check(self):
-        self.start()
-        Kubelet.pods.append(pod("web-1"))
-        found = {"kubelet.one": 1, **{f"kubernetes.{role}": count for role, count in ROLES.items()}}
-        for component, count in found.items():
-            has_found = lambda component=component, count=count: len(self.targets(component)) == count
-            until(f"discovery.{component} has found {count}", has_found)
-        for job in ("web", "shop/web", "probe/shop/web", "scrapeConfig/shop/web/static/0"):
-            found = lambda job=job: any(it["__name__"] == "works" and it["job"] == job for it in Backend.series)
-            until(f"{job} is scraped", found)
-        until("the rules are at the ruler", lambda: Backend.rules)
-        self.say("before")
-
-        self.cluster.stop()
-        self.use("second")
-        self.cluster.start()
-        self.cluster.create(pod("new-1", "192.0.2.3"))
-        self.cluster.delete(pod("db-1"))
-        until("pods have changed", lambda: self.targets("kubernetes.pod")[-1].startswith("192.0.2.3"))
-        self.say("after")
-
-        for number in range(PODS):
-            self.cluster.create(pod(f"many-{number}", f"10.0.{number // 250}.{number % 250}"))
-        until("all pods are there", lambda: len(self.targets("kubernetes.pod")) == PODS + 2)
-        for number in range(PODS):
-            self.cluster.delete(pod(f"many-{number}"))
-        until("all pods are gone", lambda: len(self.targets("kubernetes.pod")) == 2)
-
-        forbidden = self.cluster.find_forbidden_requests()
-        assert not forbidden, forbidden
-        twice = [line for line in set(Backend.lines) if Backend.lines.count(line) > 1]
-        assert not twice, twice
-        print("targets, monitors, rules, logs, events and attributes are right, through a new token and a restart")
-
-    def say(self, text):
-        """Produces a log line, an event and OTLP data, and waits until all arrive."""
-        Kubelet.write("shop/web-1/main", f"web {text}")
-        if text == "before":
-            Kubelet.write("shop/db-1/main", f"db {text}")
-            until("a log is read that PodLogs select", lambda: f"db {text}" in Backend.lines)
-        self.cluster.create(event(text))
-        until(f"a log is read, {text}", lambda: f"web {text}" in Backend.lines)
-        until(f"an event is read, {text}", lambda: any(f'msg="{text}"' in line for line in Backend.lines))
         logs = {"resourceLogs": [{"resource": {}, "scopeLogs": [{"logRecords": [{"body": {"stringValue": text}}]}]}]}
-        request = urllib.request.Request(f"http://{HOST}:{self.otlp}/v1/logs", json.dumps(logs).encode())
-        request.add_header("Content-Type", "application/json")
-        urllib.request.urlopen(request, timeout=10).read()
-        until(f"a pod is known, {text}", lambda: any(text in it and "web-1" in it for it in Backend.resources))
-
-    def end(self):
-        if self.running:
-            self.running.kill()
-            self.running.wait()
-        self.cluster.end()
+        http(f"http://{HOST}:4318/v1/logs", json=logs)
+        wait_until(lambda: any(text in body and "web-1" in body for body in otlp_requests), f"{text!r} has its pod's name")
 
 
-def main():
-    with tempfile.TemporaryDirectory() as folder:
-        test = Test(*sys.argv[1:], folder)
-        try:
-            test.check()
-        except BaseException:
-            test.log.flush()
-            with open(f"{folder}/log") as file:
-                sys.stderr.write("".join(file.readlines()[-60:]))
-            raise
-        finally:
-            test.end()
+@pytest.fixture(scope="module")
+def cluster(module_testbed):
+    return MonitoredCluster(module_testbed)
 
 
-if __name__ == "__main__":
-    os.environ["NO_PROXY"] = f"127.0.0.1,{HOST}"
-    main()
+@pytest.fixture(autouse=True)
+def no_forbidden_request_and_no_duplicate_line(cluster):
+    yield
+    assert not cluster.api.forbidden_requests()
+    assert not [line for line, count in Counter(cluster.received.lines).items() if count > 1]
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_discovery_finds_the_targets_of_a_role(cluster, role):
+    cluster.wait_for_targets(f"kubernetes.{role}", ROLES[role])
+
+
+def test_discovery_finds_the_pods_of_a_kubelet(cluster):
+    cluster.wait_for_targets("kubelet.one", 1)
+
+
+@pytest.mark.parametrize("job", ["web", "shop/web", "probe/shop/web", "scrapeConfig/shop/web/static/0"])
+def test_operator_resource_is_scraped(cluster, job):
+    series = cluster.received.series
+    wait_until(lambda: any(one["__name__"] == "works" and one["job"] == job for one in series), f"{job} is scraped")
+
+
+def test_prometheus_rule_reaches_the_ruler(cluster):
+    wait_until(lambda: cluster.received.rules, "the ruler has the rules")
+
+
+def test_podlogs_resource_selects_a_log(cluster):
+    cluster.kubelet.write("shop/db-1/main", "db line")
+    wait_until(lambda: "db line" in cluster.received.lines, "the log line arrives")
+
+
+def test_components_resume_after_a_restart_with_a_new_token(cluster):
+    cluster.wait_for_targets("kubernetes.pod", 2)
+    cluster.check_delivery("before")
+
+    cluster.api.process.kill()
+    cluster.start_api_server(token="second")
+    cluster.api.create(pod("new-1", "192.0.2.3"))
+    cluster.api.delete(pod("db-1"))
+    wait_until(lambda: cluster.targets("kubernetes.pod")[-1].startswith("192.0.2.3"), "the new pod is discovered")
+    cluster.check_delivery("after")
+
+
+def test_discovery_follows_many_short_lived_pods(cluster):
+    pods = [pod(f"many-{number}", f"10.0.{number // 250}.{number % 250}") for number in range(SHORT_LIVED_PODS)]
+    cluster.api.create(*pods)
+    cluster.wait_for_targets("kubernetes.pod", len(pods) + 2)
+
+    for manifest in pods:
+        cluster.api.delete(manifest)
+    cluster.wait_for_targets("kubernetes.pod", 2)
