@@ -1,19 +1,22 @@
-"""Tests the Pub/Sub sources against a mock subscription."""
+"""Tests the Pub/Sub sources against a mock subscription, through kills, backpressure and invalid messages."""
 
 import base64
 import gzip
 import json
 import re
-import subprocess
 import threading
 import time
 from collections import Counter
 
-import google_api
-from cloud_test import CloudTest
-from mock_api import Request, Response
-from wire import double, field, unsnap
+import pytest
 
+from e2e.azure_gcp.gateway import MARKERS, create_gateway, wait
+from e2e.discovery import google_api
+from e2e.discovery.cloud_api import CloudApi
+from e2e.harness import Node, Request, Response
+from e2e.harness.wire import double, field, unsnap
+
+pytestmark = MARKERS
 SUBSCRIPTION = "projects/p/subscriptions/s"
 SIGNALS = ("logs", "metrics", "traces")
 
@@ -40,13 +43,13 @@ class Subscription:
         self.messages: dict[str, object] = {}
         self.deadlines: dict[str, float] = {}
         self.calls: Counter[str] = Counter()
-        # A process to kill on the next call of a method.
-        self.victims: dict[str, subprocess.Popen[bytes]] = {}
+        # A gateway to kill on the next call of a method.
+        self.victims: dict[str, Node] = {}
 
     def publish(self, data: bytes, attributes: dict[str, str], key: str = "") -> None:
         with self.lock:
-            name = str(len(self.deadlines))
-            self.messages[name] = {"messageId": name, "data": base64.b64encode(data).decode(), "attributes": attributes, "orderingKey": key}
+            name, encoded = str(len(self.deadlines)), base64.b64encode(data).decode()
+            self.messages[name] = {"messageId": name, "data": encoded, "attributes": attributes, "orderingKey": key}
             self.deadlines[name] = 0
 
     def handle(self, request: Request) -> object:
@@ -56,12 +59,13 @@ class Subscription:
             if self.calls[method] == 2:
                 return google_api.error(429, "quota exceeded")
             if victim := self.victims.pop(method, None):
-                victim.kill()
+                victim.popen.kill()
             now = time.monotonic()
             if method == "pull":
                 due = [name for name in self.messages if self.deadlines[name] < now][: body["maxMessages"]]
                 self.deadlines |= dict.fromkeys(due, now + 10)
-                return {"receivedMessages": [{"ackId": name, "message": self.messages[name]} for name in due]} if due else {}
+                received = [{"ackId": name, "message": self.messages[name]} for name in due]
+                return {"receivedMessages": received} if due else {}
             for name in body["ackIds"]:
                 if method == "acknowledge":
                     self.messages.pop(name, None)
@@ -70,69 +74,99 @@ class Subscription:
             return {}
 
 
-class PubsubTest(CloudTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.subscription = Subscription()
-        self.environment |= google_api.variables(self.serve(google_api.authenticated(self.subscription.handle, "pubsub"), "pubsub.googleapis.com"))
-        self.backend, self.is_up = self.serve(self.store), True
-        self.stored: list[int] = []
+class Backend:
+    def __init__(self, testbed):
+        self.is_up, self.stored = True, []
+        self.url = testbed.backend(self.store).url
 
-    def store(self, request: Request) -> Response:
+    def store(self, request):
         if not self.is_up:
             return Response(503)
         body = unsnap(request.body) if request.path == "/loki" else request.body
         self.stored += [int(number) for number in re.findall(rb"item_(\d+)_", body)]
         return Response(200, b"", {"Content-Type": "application/x-protobuf"})
 
-    def collector(self, *, queued: bool = True, **settings: object) -> subprocess.Popen[bytes]:
-        """Runs a Collector configuration, which also tests the converter."""
-        config = {
-            "receivers": {"googlecloudpubsub": {"subscription": SUBSCRIPTION, "flow_control": {"max_outstanding_messages": 50}} | settings},
-            "exporters": {"otlphttp": {"endpoint": self.backend.url, "compression": "none", "sending_queue": {"enabled": queued}}},
-            "service": {"pipelines": {signal: {"receivers": ["googlecloudpubsub"], "exporters": ["otlphttp"]} for signal in SIGNALS}},
-        }
-        return self.gateway(json.dumps(config), "--config.format=otelcol")
 
-    def test_acknowledged_messages_survive_kills(self) -> None:
-        self.is_up = False
-        for kill in range(6):
-            process = self.subscription.victims["acknowledge"] = self.collector()
-            for number in range(kill * 300, (kill + 1) * 300):
-                signal = SIGNALS[number % 3]
-                self.subscription.publish(gzip.compress(otlp(signal, b"item_%d_" % number)), attributes(signal) | {"content-encoding": "gzip"})
-            if kill % 2:
-                self.subscription.victims["pull"] = process
-            process.wait(90)
-            self.subscription.victims.clear()
-        self.is_up = True
-        self.collector()
-        self.wait_until(lambda: not self.subscription.messages and set(self.stored) == set(range(1800)), "all items")
+@pytest.fixture
+def subscription():
+    return Subscription()
 
-    def test_backpressure_extends_deadlines_and_keeps_order(self) -> None:
-        self.is_up = False
-        for number in range(20):
-            self.subscription.publish(b"item_%d_" % number, {"content-type": "text/plain"}, "key")
-        self.collector(queued=False)
-        self.wait_until(lambda: self.subscription.calls["modifyAckDeadline"], "an extension")
-        self.assertEqual(len(self.subscription.messages), 20)
-        self.is_up = True
-        self.wait_until(lambda: not self.subscription.messages, "acknowledgements")
-        self.assertEqual(self.stored, list(range(20)))
 
-    def test_invalid_messages_are_acknowledged_only_on_request(self) -> None:
-        self.subscription.publish(b"\xff", attributes("logs"))
-        self.subscription.publish(b"no attributes", {})
-        self.subscription.publish(otlp("logs", b"item_2_"), attributes("logs"))
-        process = self.collector()
-        self.wait_until(lambda: self.stored == [2] and set(self.subscription.messages) == {"0", "1"}, "the valid message")
-        process.terminate()
-        self.assertEqual(process.wait(90), 0)
-        self.collector(ignore_encoding_error=True)
-        self.wait_until(lambda: not self.subscription.messages, "acknowledgements")
+@pytest.fixture
+def backend(testbed):
+    return Backend(testbed)
 
-    def test_gcplog(self) -> None:
-        self.subscription.publish(b'{"textPayload": "item_1_"}', {})
-        source = 'loki.source.gcplog "test" {\npull {\nproject_id = "p"\nsubscription = "s"\n}\nforward_to = [loki.write.test.receiver]\n}\n'
-        self.gateway(source + f'loki.write "test" {{\nendpoint {{ url = "{self.backend.url}/loki" }}\n}}')
-        self.wait_until(lambda: self.stored == [1] and not self.subscription.messages, "the entry")
+
+@pytest.fixture
+def environment(testbed, subscription):
+    handler = google_api.authenticated(subscription.handle, "pubsub")
+    return google_api.variables(CloudApi(testbed, handler, "pubsub.googleapis.com"))
+
+
+def collector_config(backend, queued=True, **settings):
+    """A Collector configuration also tests the converter."""
+    receiver = {"subscription": SUBSCRIPTION, "flow_control": {"max_outstanding_messages": 50}} | settings
+    exporter = {"endpoint": backend.url, "compression": "none", "sending_queue": {"enabled": queued}}
+    pipelines = {signal: {"receivers": ["googlecloudpubsub"], "exporters": ["otlphttp"]} for signal in SIGNALS}
+    components = {"receivers": {"googlecloudpubsub": receiver}, "exporters": {"otlphttp": exporter}}
+    return json.dumps(components | {"service": {"pipelines": pipelines}})
+
+
+def test_acknowledged_messages_survive_kills(testbed, subscription, backend, environment):
+    backend.is_up = False
+    node = create_gateway(testbed, collector_config(backend), environment, "otelcol")
+    for kill in range(6):
+        subscription.victims["acknowledge"] = node.start()
+        for number in range(kill * 300, (kill + 1) * 300):
+            signal = SIGNALS[number % 3]
+            data = gzip.compress(otlp(signal, b"item_%d_" % number))
+            subscription.publish(data, attributes(signal) | {"content-encoding": "gzip"})
+        if kill % 2:
+            subscription.victims["pull"] = node
+        node.wait(90)
+        subscription.victims.clear()
+    backend.is_up = True
+    node.start()
+    wait(lambda: not subscription.messages and set(backend.stored) == set(range(1800)), "all items arrive")
+
+
+def test_backpressure_extends_deadlines_and_keeps_order(testbed, subscription, backend, environment):
+    backend.is_up = False
+    for number in range(20):
+        subscription.publish(b"item_%d_" % number, {"content-type": "text/plain"}, "key")
+    create_gateway(testbed, collector_config(backend, queued=False), environment, "otelcol").start()
+    wait(lambda: subscription.calls["modifyAckDeadline"], "a deadline is extended")
+    assert len(subscription.messages) == 20
+    backend.is_up = True
+    wait(lambda: not subscription.messages, "all messages are acknowledged")
+    assert backend.stored == list(range(20))
+
+
+def test_invalid_messages_are_acknowledged_only_on_request(testbed, subscription, backend, environment):
+    subscription.publish(b"\xff", attributes("logs"))
+    subscription.publish(b"no attributes", {})
+    subscription.publish(otlp("logs", b"item_2_"), attributes("logs"))
+    node = create_gateway(testbed, collector_config(backend), environment, "otelcol").start()
+    wait(lambda: backend.stored == [2] and set(subscription.messages) == {"0", "1"}, "item 2 arrives")
+    assert node.stop(90) == 0
+    node.config.write_text(collector_config(backend, ignore_encoding_error=True))
+    node.start()
+    wait(lambda: not subscription.messages, "all messages are acknowledged")
+
+
+def test_gcplog(testbed, subscription, backend, environment):
+    subscription.publish(b'{"textPayload": "item_1_"}', {})
+    config = f"""
+        loki.source.gcplog "test" {{
+            pull {{
+                project_id   = "p"
+                subscription = "s"
+            }}
+            forward_to = [loki.write.test.receiver]
+        }}
+        loki.write "test" {{
+            endpoint {{ url = "{backend.url}/loki" }}
+        }}
+    """
+    create_gateway(testbed, config, environment).start()
+    wait(lambda: backend.stored == [1] and not subscription.messages, "the entry arrives")

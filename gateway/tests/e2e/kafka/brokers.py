@@ -7,7 +7,15 @@ from pathlib import Path
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from e2e.harness import Certificates, Process, Testbed, free_port, free_ports, run, wait_until
+from e2e.harness import (
+    Certificates,
+    Process,
+    Testbed,
+    free_port,
+    free_ports,
+    run,
+    wait_until,
+)
 from e2e.harness.programs import KAFKA
 
 TIMEOUT = 150  # seconds
@@ -104,8 +112,8 @@ class Brokers:
         for broker in self:
             broker.wait_until_ready()
         self.admin = AdminClient(self.client_config)
-        count = len(self.brokers)
-        wait_until(lambda: len(self.admin.list_topics(timeout=TIMEOUT).brokers) == count, "the brokers register", TIMEOUT)
+        count = len(self.addresses)
+        wait_until(lambda: len(self.admin.list_topics(timeout=TIMEOUT).brokers) == count, "all brokers join", TIMEOUT)
 
     def tool(self, name: str, *options: object, input: str = "") -> str:
         """Runs a class of org.apache.kafka.tools, and returns its output."""

@@ -14,10 +14,10 @@ LATENCY = 0.05  # seconds per request
 class BrokerProxy(socketserver.ThreadingTCPServer):
     allow_reuse_address = daemon_threads = True
     request_queue_size = 128
+    broker_port: int
 
-    def __init__(self, port: int, broker_port: int) -> None:
-        super().__init__(("127.0.0.1", port), ProxyHandler)
-        self.broker_port = broker_port
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.holds: dict[tuple[int, bytes], tuple[threading.Event, threading.Event]] = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

@@ -1,24 +1,22 @@
-"""The gateway, topic and mock backend of one test in scenarios.py. All of them have the test's name."""
+"""The gateway, topic and mock backend of one test in test_scenarios.py. The topic and group have the test's name."""
 
 import contextlib
-import http.server
 import json
 import re
-import threading
 from collections.abc import Iterator
-from concurrent.futures import Future
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
     KafkaError,
-    Producer,
     TopicPartition,
+    admin,
 )
-from confluent_kafka import admin as kafka
-from proxy import BrokerProxy
-from tier import TIMEOUT, Tier, request, until
-from wire import unsnap
+
+from e2e.harness import Request, Response, Testbed
+from e2e.harness.wire import unsnap
+from e2e.kafka.brokers import TIMEOUT, Brokers, finish
+from e2e.kafka.support import JSON, eventually, ledger, post
 
 ITEM = re.compile(rb"<<\w+>>")
 EARLIEST = 'initial_offset = "earliest"'
@@ -49,83 +47,57 @@ def traces(names: list[str]) -> str:
     return json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]})
 
 
-def finish(futures: dict[object, Future[object]]) -> None:
-    for future in futures.values():
-        future.result(TIMEOUT)
-
-
-class MockBackend(http.server.ThreadingHTTPServer):
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), MockBackendHandler)
-        self.status_by_tenant: dict[str | None, int] = {}
+class Scenario:
+    def __init__(self, testbed: Testbed, brokers: Brokers, name: str) -> None:
+        self.kafka, self.admin, self.name = brokers, brokers.admin, name
+        self.bootstrap = [brokers.address]
+        self.status_by_tenant: dict[str, int] = {}
         self.accepted: list[bytes] = []
         self.rejected: list[bytes] = []
-        self.url = f"http://127.0.0.1:{self.server_port}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        self.backend = testbed.backend(self.store, keep_requests=False)
+        self.node = testbed.node("", ports=["otlp"], start=False)
 
-    def items(self) -> list[str]:
+    def store(self, request: Request) -> Response:
+        status = self.status_by_tenant.get(request.tenant, 200)
+        bodies = self.accepted if status == 200 else self.rejected
+        bodies.append(unsnap(request.body) if "loki" in request.path else request.body)
+        return Response(status)
+
+    def received(self) -> list[str]:
         return find_items(b"".join(self.accepted))
 
-
-class MockBackendHandler(http.server.BaseHTTPRequestHandler):
-    server: MockBackend
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        status = self.server.status_by_tenant.get(self.headers["X-Scope-OrgID"], 200)
-        bodies = self.server.accepted if status == 200 else self.server.rejected
-        bodies.append(unsnap(body) if "loki" in self.path else body)
-        self.send_response(status)
-        self.send_header("Content-Length", "0")
-        self.end_headers()
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-
-class Fixture:
-    def __init__(self, tier: Tier, proxy: BrokerProxy, name: str) -> None:
-        self.tier, self.proxy, self.name, self.backend = tier, proxy, name, MockBackend()
-        self.brokers = [tier.address("kafka1")]
-        self.client_config = {"bootstrap.servers": tier.address("kafka1"), "log_level": 0}
-        self.admin = kafka.AdminClient(self.client_config)
-
     def create(self, topic: str = "", partitions: int = 1, replicas: tuple[int, ...] = (1,), **config: str) -> None:
-        config = {key.replace("_", "."): value for key, value in config.items()}
-        new = kafka.NewTopic(topic or self.name, partitions, replica_assignment=[list(replicas)] * partitions, config=config)
-        finish(self.admin.create_topics([new]))
-        until("the topic exists", lambda: self.metadata(topic).partitions)
+        self.kafka.create_topic(topic or self.name, [list(replicas)] * partitions, **config)
+        eventually(lambda: self.metadata(topic).partitions, "the topic exists")
 
     def delete(self) -> None:
         finish(self.admin.delete_topics([self.name]))
-        until("the topic is deleted", lambda: self.metadata().error)
+        eventually(lambda: self.metadata().error, "the topic is deleted")
         # A broker updates its metadata first, and accepts records for the old topic until it has closed the log.
-        until("the log is deleted", lambda: not any(self.tier.directory.glob(f"kafka*/{self.name}-0")))
+        directories = [broker.storage / f"{self.name}-0" for broker in self.kafka]
+        eventually(lambda: not any(directory.exists() for directory in directories), "the log is deleted")
 
-    def metadata(self, topic: str = "") -> kafka.TopicMetadata:
+    def metadata(self, topic: str = "") -> admin.TopicMetadata:
         return self.admin.list_topics(topic or self.name, TIMEOUT).topics[topic or self.name]
 
     @contextlib.contextmanager
     def denied(self) -> Iterator[None]:
-        rule = (kafka.ResourceType.TOPIC, self.name, kafka.ResourcePatternType.LITERAL, "User:*", "*")
-        rule += (kafka.AclOperation.ALL, kafka.AclPermissionType.DENY)
-        finish(self.admin.create_acls([kafka.AclBinding(*rule)]))
-        until("the ACL applies", lambda: self.metadata().error)
+        rule = (admin.ResourceType.TOPIC, self.name, admin.ResourcePatternType.LITERAL, "User:*", "*")
+        rule += (admin.AclOperation.ALL, admin.AclPermissionType.DENY)
+        finish(self.admin.create_acls([admin.AclBinding(*rule)]))
+        eventually(lambda: self.metadata().error, "the ACL applies")
         yield
-        finish(self.admin.delete_acls([kafka.AclBindingFilter(*rule)]))
-        until("the ACL is deleted", lambda: not self.metadata().error)
+        finish(self.admin.delete_acls([admin.AclBindingFilter(*rule)]))
+        eventually(lambda: not self.metadata().error, "the ACL is deleted")
 
     def produce(self, values: list[str | None], topic: str = "", **options: object) -> None:
-        producer, errors = Producer(self.client_config), []
-        for value in values:
-            producer.produce(topic or self.name, value, on_delivery=lambda error, _: errors.append(error), **options)
-        assert producer.flush(TIMEOUT) == 0 and not any(errors), errors
+        self.kafka.produce(topic or self.name, values, **options)
 
     def stored(self, topic: str = "") -> list[list[str]]:
         """The items in each partition."""
         found = {number: [] for number in self.metadata(topic).partitions}
-        config = self.client_config | {"group.id": "test", "enable.partition.eof": True, "enable.auto.commit": False}
-        with contextlib.closing(Consumer(config)) as consumer:
+        config = {"group.id": "test", "enable.partition.eof": True, "enable.auto.commit": False}
+        with contextlib.closing(Consumer(self.kafka.client_config | config)) as consumer:
             consumer.assign([TopicPartition(topic or self.name, number, OFFSET_BEGINNING) for number in found])
             unread = set(found)
             while unread:
@@ -138,12 +110,12 @@ class Fixture:
         return list(found.values())
 
     def client_arguments(self) -> str:
-        return f'brokers = {json.dumps(self.brokers)}\nprotocol_version = "2.1.0"\nclient_id = "{self.name}"'
+        return f'brokers = {json.dumps(self.bootstrap)}\nprotocol_version = "2.1.0"\nclient_id = "{self.name}"'
 
     def exporter(self, arguments: str = "") -> str:
         return f"""
 otelcol.receiver.otlp "in" {{
-    http {{ endpoint = "{self.tier.address(self.name + " otlp")}" }}
+    http {{ endpoint = "127.0.0.1:{self.node.ports["otlp"]}" }}
     output {{
         logs = [otelcol.exporter.kafka.out.input]
         traces = [otelcol.exporter.kafka.out.input]
@@ -193,7 +165,7 @@ otelcol.exporter.otlphttp "out" {{
     def loki_source(self) -> str:
         return f"""
 loki.source.kafka "in" {{
-    brokers = {json.dumps(self.brokers)}
+    brokers = {json.dumps(self.bootstrap)}
     topics = ["{self.name}"]
     group_id = "{self.name}"
     forward_to = [loki.write.out.receiver]
@@ -209,7 +181,7 @@ loki.write "out" {{
         exporters = "".join(f'otelcol.exporter.otlphttp "{label}" {{\n{client}\n}}\n' for label in labels)
         return f"""{exporters}
 kafka_log {{
-    brokers = {json.dumps(self.brokers)}
+    brokers = {json.dumps(self.bootstrap)}
     topic_prefix = "{self.name}"
     partitions = 1
     replication_factor = 1
@@ -217,51 +189,46 @@ kafka_log {{
     session_timeout = "6s"
 }}
 otelcol.receiver.otlp "in" {{
-    http {{ endpoint = "{self.tier.address(self.name + " otlp")}" }}
+    http {{ endpoint = "127.0.0.1:{self.node.ports["otlp"]}" }}
     output {{ logs = [{", ".join(f"otelcol.exporter.otlphttp.{label}.input" for label in labels)}] }}
 }}
 """
 
     def start(self, configuration: str) -> None:
-        self.tier.start_gateway(self.name, configuration)
-
-    def reload(self, configuration: str) -> None:
-        (self.tier.directory / f"{self.name}.alloy").write_text(configuration)
-        assert request(self.tier.port(self.name), "/-/reload", b"")[0] == 200
+        self.node.config.write_text(configuration)
+        self.node.start()
 
     def stop(self) -> None:
-        self.tier.processes[self.name].terminate()
         # Kubernetes kills a pod after 30 seconds.
-        assert self.tier.processes[self.name].wait(30) == 0
+        assert self.node.stop(30) == 0
 
     def send(self, body: str, signal: str = "logs", status: int = 200) -> None:
-        port = self.tier.port(self.name + " otlp")
-        assert request(port, f"/v1/{signal}", body.encode(), {"Content-Type": "application/json"})[0] == status
+        assert post(self.node.ports["otlp"], f"/v1/{signal}", body, JSON) == status
 
     def ledger(self, outcome: str) -> float:
-        return sum(self.tier.metric(self.name, "corten_ledger_items_total", "exporter.kafka", f'outcome="{outcome}"'))
+        return ledger(self.node, "exporter.kafka", outcome=outcome)
 
     def expect_log(self, *parts: str) -> None:
         def is_logged() -> bool:
-            return any(all(part in line for part in parts) for line in self.tier.log(self.name).splitlines())
+            return any(all(part in line for part in parts) for line in self.node.output().splitlines())
 
-        until(f"a log line contains {parts}", is_logged)
+        eventually(is_logged, f"a log line contains {parts}")
 
     def expect_receiver_health(self, message: str) -> None:
         path = "/api/v0/web/components/otelcol.receiver.kafka.in"
 
         def is_reported() -> bool:
-            return message in json.loads(request(self.tier.port(self.name), path)[1])["health"]["message"]
+            return message in self.node.request(path).json()["health"]["message"]
 
-        until(f"the receiver reports {message!r}", is_reported)
+        eventually(is_reported, f"the receiver reports {message!r}")
 
     def expect_delivered(self, count: int) -> None:
-        until(f"the exporter has delivered {count} items", lambda: self.ledger("delivered") >= count)
+        eventually(lambda: self.ledger("delivered") >= count, f"the exporter has delivered {count} items")
 
     def expect_stored(self, expected: list[str], topic: str = "") -> None:
         found = [item for partition in self.stored(topic) for item in partition]
-        assert sorted(found) == sorted(expected), f"{len(found)} items, {len(set(found))} distinct, {len(expected)} expected"
+        assert sorted(found) == sorted(expected)
 
     def expect_received(self, expected: list[str]) -> None:
-        until(f"the backend has {len(expected)} items", lambda: set(expected) <= set(self.backend.items()))
-        assert sorted(self.backend.items()) == sorted(expected), self.backend.items()
+        eventually(lambda: set(expected) <= set(self.received()), f"the backend has {len(expected)} items")
+        assert sorted(self.received()) == sorted(expected)

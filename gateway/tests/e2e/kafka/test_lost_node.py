@@ -1,16 +1,24 @@
-"""Destroys gateways and kills brokers under load, and checks that all acknowledged data is delivered."""
+"""Deletes the disks of gateways that use kafka_log, and kills brokers, under load from all four families.
 
-import json
+Every acknowledged item must arrive with its tenant, series and streams must stay in order, and the ledger must balance.
+"""
+
+import random
+import shutil
+import signal
 import sys
 import threading
-import time
 
-from tier import Tier, request, running_tier, until
-from traffic import KINDS, Backend, Client, items_per_request, send
+import pytest
 
-GATEWAYS = ["gateway1", "gateway2", "gateway3"]
+from e2e.harness.programs import KAFKA
+from e2e.kafka.brokers import Brokers
+from e2e.kafka.support import eventually, lags, ledger
+from e2e.kafka.traffic import KINDS, Backend, create_gateway, items_per_request, send
+
+pytestmark = [pytest.mark.suite("lost-node", part="kafka"), pytest.mark.needs(KAFKA, "prometheus")]
 DESTINATIONS = ("otelcol.exporter.otlphttp.out", "loki.write.out", "prometheus.remote_write.out", "pyroscope.write.out")
-LEDGER = "corten_ledger_items_total"
+READ, WRITTEN = "corten_kafka_log_read_items_total", "corten_kafka_log_written_items_total"
 
 # The small window leaves most of a backlog unread in Kafka.
 SETTINGS = """
@@ -20,198 +28,143 @@ topics = {"pyroscope.write.out#main" = "small-messages"}
 """
 
 
-def configuration(tier: Tier, name: str, settings: str) -> str:
-    backend = f"http://{tier.address('backend')}"
-    text = f"""
-kafka_log {{
-    brokers = {json.dumps(tier.brokers)}
-    partitions = 6
-    session_timeout = "10s"
-    {settings}
-}}
-tenancy {{ }}
-otelcol.auth.headers "tenant" {{
-    header {{
-        key = "X-Scope-OrgID"
-        from_context = "X-Scope-OrgID"
-    }}
-}}
-otelcol.receiver.otlp "in" {{
-    http {{ endpoint = "{tier.address(f"{name} otlp")}" }}
-    output {{
-        logs = [otelcol.exporter.otlphttp.out.input]
-        metrics = [otelcol.exporter.otlphttp.out.input]
-        traces = [otelcol.exporter.otlphttp.out.input]
-    }}
-}}
-otelcol.exporter.otlphttp "out" {{
-    client {{
-        endpoint = "{backend}"
-        auth = otelcol.auth.headers.tenant.handler
-        compression = "none"
-    }}
-    retry_on_failure {{ max_interval = "5s" }}
-}}
-"""
-    for port, receiver, exporter, path, backoff in (
-        ("loki", "loki.source.api", "loki.write", "/loki/api/v1/push", 'max_backoff_period = "5s"'),
-        ("push", "prometheus.receive_http", "prometheus.remote_write", "/api/v1/write", ""),
-        ("pyroscope", "pyroscope.receive_http", "pyroscope.write", "", 'max_backoff_period = "5s"'),
-    ):
-        text += f"""
-{receiver} "in" {{
-    http {{
-        listen_address = "127.0.0.1"
-        listen_port = {tier.port(f"{name} {port}")}
-    }}
-    forward_to = [{exporter}.out.receiver]
-}}
-{exporter} "out" {{
-    endpoint {{
-        name = "main"
-        url = "{backend}{path}"
-        {backoff}
-    }}
-}}
-"""
-    return text
+class Client(threading.Thread):
+    """Sends each request to a random gateway until one acknowledges it."""
+
+    def __init__(self, gateways, kind):
+        super().__init__(daemon=True)
+        self.gateways, self.kind, self.stopped = gateways, kind, threading.Event()
+        self.acknowledged = self.limit = 0
+
+    def run(self):
+        while not self.stopped.wait(0.1):
+            if self.acknowledged < self.limit:
+                self.acknowledged += send(random.choice(self.gateways), self.kind, self.acknowledged) // 100 == 2
 
 
-class Scenario:
-    def __init__(self, tier: Tier) -> None:
-        self.tier, self.backend, self.started = tier, Backend(tier), time.monotonic()
-        self.clients = [Client(tier, GATEWAYS, kind) for kind in KINDS]
+class LoadedTier:
+    """Three gateways, with a client for each kind of data."""
 
-    def report(self, message: str) -> None:
-        print(f"{time.monotonic() - self.started:4.0f} s  {message}", flush=True)
+    def __init__(self, testbed, brokers):
+        self.testbed, self.brokers, self.backend = testbed, brokers, Backend(testbed)
+        self.backend.prometheus.start()
+        self.gateways = [self.start_gateway(f"gateway-{index}") for index in range(3)]
+        self.clients = [Client(self.gateways, kind) for kind in KINDS]
+        for client in self.clients:
+            testbed.callback(client.stopped.set)
+            client.start()
 
-    def start_gateway(self, name: str, settings: str = SETTINGS) -> None:
-        self.tier.start_gateway(name, configuration(self.tier, name, settings))
+    def start_gateway(self, name, settings=SETTINGS):
+        return create_gateway(self.testbed, name, self.brokers.addresses, self.backend.url, settings).start()
 
-    def replace(self, name: str) -> None:
-        self.tier.destroy(name)
-        self.start_gateway(name)
-        self.report(f"killed {name} and deleted its disk")
-
-    def load(self, requests: int) -> None:
+    def load(self, requests):
         """Returns when each client has had this many more requests acknowledged. The load continues."""
         goals = {client: client.acknowledged + requests for client in self.clients}
         for client in self.clients:
             client.limit = sys.maxsize
-        until("requests are acknowledged", lambda: all(client.acknowledged >= goal for client, goal in goals.items()))
+        eventually(lambda: all(client.acknowledged >= goals[client] for client in goals), "requests are acknowledged")
 
-    def total(self, name: str, *labels: str) -> int:
-        return int(sum(sum(self.tier.metric(gateway, name, *labels)) for gateway in GATEWAYS))
+    def metric(self, name):
+        return sum(gateway.metric(name) for gateway in self.gateways)
 
-    def verify(self) -> None:
+    def ledger(self, component, **labels):
+        return sum(ledger(gateway, component, **labels) for gateway in self.gateways)
+
+    def verify(self):
         """Stops the load, and checks delivery, order, tenants and the ledger."""
         for client in self.clients:
             client.limit = client.acknowledged + 2
-        until("the clients finish", lambda: all(client.acknowledged == client.limit for client in self.clients))
+        eventually(lambda: all(client.acknowledged == client.limit for client in self.clients), "the clients finish")
         sent = {client.kind: client.acknowledged * items_per_request(client.kind) for client in self.clients}
-        try:
-            until("all items arrive", lambda: all(self.backend.stored(kind) == sent[kind] for kind in KINDS))
-        finally:
-            self.report("stored " + ", ".join(f"{self.backend.stored(kind)}/{sent[kind]} {kind}" for kind in KINDS))
-        assert not self.backend.errors, self.backend.errors[:10]
-        no_lag = [0] * len(DESTINATIONS)
-        until("the lag is 0", lambda: self.tier.metric(GATEWAYS[0], "corten_kafka_log_lag_messages") == no_lag)
-        until("the queues are empty", lambda: self.total("corten_queue_items") == 0)
+
+        def stored():
+            return {kind: self.backend.stored(kind) for kind in KINDS}
+
+        eventually(lambda: stored() == sent, f"the backends have {sent}", details=stored)
+        assert self.backend.errors[:10] == []
+        eventually(lambda: lags(self.gateways[0]) == [0] * len(DESTINATIONS), "the lag is 0")
+        eventually(lambda: self.metric("corten_queue_items") == 0, "the queues are empty")
         accepted, delivered, dropped, dead = (
-            sum(self.total(LEDGER, f'component="{name}', f'outcome="{outcome}"') for name in DESTINATIONS)
+            sum(self.ledger(name, outcome=outcome) for name in DESTINATIONS)
             for outcome in ("accepted", "delivered", "dropped", "dead_lettered")
         )
-        duplicates = sum(counts.total() - len(counts) for counts in self.backend.arrivals.values())
-        self.report(f"ledger: {accepted=} {delivered=} {dropped=} {dead=}; {duplicates} duplicates at the mock backend")
-        assert self.total("corten_kafka_log_read_items_total") == accepted == delivered + dropped + dead
-        assert self.total("corten_kafka_log_written_items_total") == self.total(LEDGER, '.in"', 'outcome="accepted"')
-
-    def start(self) -> None:
-        tier = self.tier
-        flags = [f"--web.listen-address={tier.address('prometheus')}", f"--storage.tsdb.path={tier.directory}/tsdb"]
-        tier.start("prometheus", "prometheus", "--config.file=/dev/null", "--web.enable-remote-write-receiver", *flags)
-        threading.Thread(target=self.backend.serve_forever, daemon=True).start()
-        tier.start_kafka(3)
-        tier.create_topic("unsafe", "min.insync.replicas=1")
-        tier.create_topic("small-messages", "min.insync.replicas=2", "max.message.bytes=200000")
-        until("Prometheus is ready", lambda: request(tier.port("prometheus"), "/-/ready")[0] == 200)
-
-    def check_unsafe_topic(self) -> None:
-        self.start_gateway("unsafe", SETTINGS.replace("small-messages", "unsafe"))
-        port, message = self.tier.port("unsafe"), "min.insync.replicas is 1, but must be at least 2"
-        until("the topic is reported", lambda: message in request(port, "/api/v0/web/components/kafka_log")[1])
-        assert send(self.tier, "unsafe", "profiles", 1) == 503
-        self.tier.processes["unsafe"].terminate()
-        assert self.tier.processes["unsafe"].wait(30) == 0
-        self.report("a topic with min.insync.replicas = 1 is not used")
-
-    def check_lost_nodes(self) -> None:
-        for name in GATEWAYS:
-            self.start_gateway(name)
-        for client in self.clients:
-            client.start()
-        self.load(60)
-        self.replace("gateway1")
-        self.load(40)
-        self.backend.is_down = True
-        self.report("the backends are down")
-        self.load(60)
-        self.tier.kill("kafka3")
-        self.report("killed a broker")
-        for name in GATEWAYS:
-            self.load(20)
-            self.replace(name)
-        until("the lag is reported", lambda: self.total("corten_kafka_log_lag_messages") > 0)
-        self.backend.is_down = False
-        self.report("the backends are up")
-        self.load(40)
-        self.replace("gateway2")
-        self.verify()
-
-    def check_scaling(self) -> None:
-        self.backend.is_down = True
-        self.load(20)
-        moved = self.total(LEDGER, 'reason="moved"')
-        self.start_gateway("extra")
-        until("the old owners remove their copies", lambda: self.total(LEDGER, 'reason="moved"') > moved)
-        until("the new node reads", lambda: sum(self.tier.metric("extra", "corten_kafka_log_read_items_total")))
-        self.tier.processes["extra"].terminate()
-        assert self.tier.processes["extra"].wait(60) == 0
-        self.backend.is_down = False
-        self.report("added and removed a gateway while the backends were down")
-        self.verify()
-
-    def check_kafka_outage(self) -> None:
-        self.start_gateway("fallback", SETTINGS + 'on_unavailable = "local_wal"')
-        client = next(client for client in self.clients if client.kind == "logs")
-        number = client.acknowledged
-        self.tier.kill("kafka2")
-        assert send(self.tier, "gateway1", "logs", number + 1) == 503
-        assert send(self.tier, "fallback", "logs", number) == 200
-        until("the local WAL delivers", lambda: (0, number) in self.backend.arrivals["logs"])
-        self.report("with one broker left, a gateway refuses data unless it may use its WAL")
-        self.tier.start_broker("kafka2")
-
-        def writes_to_kafka() -> bool:
-            assert send(self.tier, "fallback", "logs", number) == 200
-            return sum(self.tier.metric("fallback", "corten_kafka_log_written_items_total")) > 0
-
-        until("the fallback ends", writes_to_kafka)
-        self.tier.processes["fallback"].terminate()
-        self.load(10)
-        self.verify()
+        print(f"ledger: {accepted=} {delivered=} {dropped=} {dead=}; {self.backend.duplicates()} duplicates")
+        assert self.metric(READ) == accepted == delivered + dropped + dead
+        assert self.metric(WRITTEN) == self.ledger(".in", outcome="accepted")
 
 
-def main() -> None:
-    with running_tier(*sys.argv[1:]) as tier:
-        scenario = Scenario(tier)
-        scenario.start()
-        scenario.check_unsafe_topic()
-        scenario.check_lost_nodes()
-        scenario.check_scaling()
-        scenario.check_kafka_outage()
-        scenario.report("no acknowledged item was lost")
+@pytest.fixture(scope="module")
+def brokers(module_testbed):
+    brokers, replicas = Brokers(module_testbed, 3), [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
+    brokers.create_topic("unsafe", replicas, min_insync_replicas="1")
+    brokers.create_topic("small-messages", replicas, min_insync_replicas="2", max_message_bytes="200000")
+    return brokers
 
 
-if __name__ == "__main__":
-    main()
+def test_topic_with_one_in_sync_replica_is_not_used(testbed, brokers):
+    settings = SETTINGS.replace("small-messages", "unsafe")
+    gateway = create_gateway(testbed, "unsafe", brokers.addresses, Backend(testbed).url, settings).start()
+    message = "min.insync.replicas is 1, but must be at least 2"
+    eventually(lambda: message in gateway.request("/api/v0/web/components/kafka_log").text, "the topic is reported")
+    assert send(gateway, "profiles", 1) == 503
+    assert gateway.stop(30) == 0
+
+
+def replace(gateway):
+    gateway.kill()
+    shutil.rmtree(gateway.storage)
+    gateway.start()
+
+
+def lose_nodes_and_a_broker(tier):
+    tier.load(60)
+    replace(tier.gateways[0])
+    tier.load(40)
+    tier.backend.is_down = True
+    tier.load(60)
+    tier.brokers[2].kill()
+    for gateway in tier.gateways:
+        tier.load(20)
+        replace(gateway)
+    eventually(lambda: tier.metric("corten_kafka_log_lag_messages") > 0, "the lag is reported")
+    tier.backend.is_down = False
+    tier.load(40)
+    replace(tier.gateways[1])
+
+
+def add_and_remove_a_node_during_an_outage(tier):
+    tier.backend.is_down = True
+    tier.load(20)
+    moved = tier.ledger("", reason="moved")
+    extra = tier.start_gateway("extra")
+    eventually(lambda: tier.ledger("", reason="moved") > moved, "the old owners remove their copies")
+    eventually(lambda: extra.metric(READ), "the new node reads")
+    assert extra.stop(60) == 0
+    tier.backend.is_down = False
+
+
+def lose_a_second_broker(tier):
+    """With one broker left, a gateway refuses data unless it may use its WAL."""
+    fallback = tier.start_gateway("fallback", SETTINGS + 'on_unavailable = "local_wal"')
+    number = next(client.acknowledged for client in tier.clients if client.kind == "logs")
+    tier.brokers[1].kill()
+    assert send(tier.gateways[0], "logs", number + 1) == 503
+    assert send(fallback, "logs", number) == 200
+    eventually(lambda: (0, number) in tier.backend.arrivals["logs"], "the local WAL delivers")
+    tier.brokers[1].start(wait=False)
+
+    def writes_to_kafka():
+        assert send(fallback, "logs", number) == 200
+        return fallback.metric(WRITTEN) > 0
+
+    eventually(writes_to_kafka, "the fallback ends")
+    fallback.send_signal(signal.SIGTERM)
+    tier.load(10)
+
+
+def test_no_acknowledged_item_is_lost(testbed, brokers):
+    tier = LoadedTier(testbed, brokers)
+    # The faults accumulate: the third broker stays down.
+    for fault in (lose_nodes_and_a_broker, add_and_remove_a_node_during_an_outage, lose_a_second_broker):
+        fault(tier)
+        tier.verify()

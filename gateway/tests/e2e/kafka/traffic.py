@@ -1,22 +1,27 @@
-"""Clients that send numbered items of every family, and a backend that records their arrival."""
+"""A gateway with kafka_log, requests with numbered items of every family, and a backend that records their arrival."""
 
 import collections
-import http.server
+import functools
 import json
 import random
 import re
 import threading
 import time
 
-from tier import Tier, request
-from wire import field, label, sample, snappy, unsnap
+from e2e.harness import Node, Request, Response, Testbed
+from e2e.harness.wire import field, label, sample, snappy, unsnap
+from e2e.kafka.support import JSON, REMOTE_WRITE, Prometheus, post
 
 # The receiver of each kind of data.
 KINDS = {"logs": "otlp", "traces": "otlp", "metrics": "otlp", "lines": "loki", "series": "push", "profiles": "pyroscope"}
 ORDERED = ("metrics", "lines")
 KEYS = 8  # series, streams or traces in each request
 ITEM = re.compile(rb"<(\w+) (\d+) (\d+)>")
-STARTED = int(time.time() * 1000)
+
+
+@functools.cache
+def first_timestamp() -> int:
+    return int(time.time() * 1000)
 
 
 def items_per_request(kind: str) -> int:
@@ -38,9 +43,9 @@ def encode(kind: str, number: int) -> tuple[str, bytes, dict[str, str]]:
         return "/ingest?name=app", profile(number), {}
     if kind == "series":
         labels = (label("__name__", "load") + label("key", str(key)) for key in range(KEYS))
-        body = snappy(b"".join(field(1, series + sample(number, STARTED + number)) for series in labels))
-        return "/api/v1/metrics/write", body, {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
-    now, groups = str((STARTED + number) * 10**6), []
+        body = snappy(b"".join(field(1, series + sample(number, first_timestamp() + number)) for series in labels))
+        return "/api/v1/metrics/write", body, REMOTE_WRITE
+    now, groups = str((first_timestamp() + number) * 10**6), []
     for key in range(KEYS):
         item = f"<{kind} {key} {number}>"
         resource = {"attributes": [{"key": "service.name", "value": {"stringValue": f"app{key}"}}]}
@@ -55,43 +60,95 @@ def encode(kind: str, number: int) -> tuple[str, bytes, dict[str, str]]:
         groups.append(by_kind[kind])
     root = {"lines": "streams", "logs": "resourceLogs", "traces": "resourceSpans", "metrics": "resourceMetrics"}[kind]
     path = "/loki/api/v1/push" if kind == "lines" else f"/v1/{kind}"
-    return path, json.dumps({root: groups}).encode(), {"Content-Type": "application/json"}
+    return path, json.dumps({root: groups}).encode(), JSON
 
 
-def send(tier: Tier, gateway: str, kind: str, number: int) -> int:
+def send(gateway: Node, kind: str, number: int) -> int:
     path, body, headers = encode(kind, number)
-    return request(tier.port(f"{gateway} {KINDS[kind]}"), path, body, headers | {"X-Scope-OrgID": tenant(kind)})[0]
+    return post(gateway.ports[KINDS[kind]], path, body, headers | {"X-Scope-OrgID": tenant(kind)})
 
 
-class Client(threading.Thread):
-    """Sends each request to a random gateway until one acknowledges it."""
+def configuration(node: Node, brokers: list[str], backend: str, settings: str) -> str:
+    text = f"""
+kafka_log {{
+    brokers = {json.dumps(brokers)}
+    partitions = 6
+    session_timeout = "10s"
+    {settings}
+}}
+tenancy {{ }}
+otelcol.auth.headers "tenant" {{
+    header {{
+        key = "X-Scope-OrgID"
+        from_context = "X-Scope-OrgID"
+    }}
+}}
+otelcol.receiver.otlp "in" {{
+    http {{ endpoint = "127.0.0.1:{node.ports["otlp"]}" }}
+    output {{
+        logs = [otelcol.exporter.otlphttp.out.input]
+        metrics = [otelcol.exporter.otlphttp.out.input]
+        traces = [otelcol.exporter.otlphttp.out.input]
+    }}
+}}
+otelcol.exporter.otlphttp "out" {{
+    client {{
+        endpoint = "{backend}"
+        auth = otelcol.auth.headers.tenant.handler
+        compression = "none"
+    }}
+    retry_on_failure {{ max_interval = "5s" }}
+}}
+"""
+    for port, receiver, exporter, path, backoff in (
+        ("loki", "loki.source.api", "loki.write", "/loki/api/v1/push", 'max_backoff_period = "5s"'),
+        ("push", "prometheus.receive_http", "prometheus.remote_write", "/api/v1/write", ""),
+        ("pyroscope", "pyroscope.receive_http", "pyroscope.write", "", 'max_backoff_period = "5s"'),
+    ):
+        text += f"""
+{receiver} "in" {{
+    http {{
+        listen_address = "127.0.0.1"
+        listen_port = {node.ports[port]}
+    }}
+    forward_to = [{exporter}.out.receiver]
+}}
+{exporter} "out" {{
+    endpoint {{
+        name = "main"
+        url = "{backend}{path}"
+        {backoff}
+    }}
+}}
+"""
+    return text
 
-    def __init__(self, tier: Tier, gateways: list[str], kind: str) -> None:
-        super().__init__(daemon=True)
-        self.tier, self.gateways, self.kind = tier, gateways, kind
-        self.acknowledged = 0
-        self.limit = 0
 
-    def run(self) -> None:
-        while True:
-            if self.acknowledged < self.limit:
-                self.acknowledged += send(self.tier, random.choice(self.gateways), self.kind, self.acknowledged) // 100 == 2
-            time.sleep(0.1)
+def create_gateway(testbed: Testbed, name: str, brokers: list[str], backend: str, settings: str) -> Node:
+    node = testbed.node("", name=name, ports=set(KINDS.values()), start=False)
+    node.config.write_text(configuration(node, brokers, backend, settings))
+    return node
 
 
-class Backend(http.server.ThreadingHTTPServer):
+class Backend:
     """Records items, and forwards remote write to a real Prometheus."""
 
-    request_queue_size = 128
-
-    def __init__(self, tier: Tier) -> None:
-        super().__init__(("127.0.0.1", tier.port("backend")), BackendHandler)
-        self.prometheus = tier.port("prometheus")
+    def __init__(self, testbed: Testbed) -> None:
+        self.prometheus = Prometheus(testbed)
         self.is_down = False
         self.blocked_tenants: set[str] = set()
         self.lock = threading.Lock()
         self.arrivals: dict[str, collections.Counter[tuple[int, int]]] = {kind: collections.Counter() for kind in KINDS}
         self.errors: list[str] = []
+        self.url = testbed.backend(self.handle, keep_requests=False).url
+
+    def handle(self, request: Request) -> Response:
+        if self.is_down or request.tenant in self.blocked_tenants:
+            return Response(503)
+        if request.path == "/api/v1/write":
+            return self.prometheus.forward(request)
+        self.record(unsnap(request.body) if "loki" in request.path else request.body, request.tenant)
+        return Response(200)
 
     def record(self, body: bytes, sent_as: str) -> None:
         with self.lock:
@@ -107,31 +164,8 @@ class Backend(http.server.ThreadingHTTPServer):
 
     def stored(self, kind: str) -> int:
         """The number of distinct items."""
-        if kind != "series":
-            return len(self.arrivals[kind])
-        response = json.loads(request(self.prometheus, "/api/v1/query?query=sum(count_over_time(load[1h]))")[1])
-        return sum(int(series["value"][1]) for series in response["data"]["result"])
+        return self.prometheus.count_samples("load[1h]") if kind == "series" else len(self.arrivals[kind])
 
-
-class BackendHandler(http.server.BaseHTTPRequestHandler):
-    server: Backend
-
-    def do_POST(self) -> None:
-        length = int(self.headers["Content-Length"])
-        body, status, text = self.rfile.read(length), 200, ""
-        if self.server.is_down or self.headers["X-Scope-OrgID"] in self.server.blocked_tenants or len(body) < length:
-            status = 503
-        elif self.path == "/api/v1/write":
-            status, text = request(self.server.prometheus, self.path, body, dict(self.headers))
-        else:
-            self.server.record(unsnap(body) if "loki" in self.path else body, self.headers["X-Scope-OrgID"])
-        try:
-            self.send_response(status or 503)
-            self.send_header("Content-Length", str(len(text.encode())))
-            self.end_headers()
-            self.wfile.write(text.encode())
-        except ConnectionError:
-            pass  # The gateway was killed.
-
-    def log_message(self, *_: object) -> None:
-        pass
+    def duplicates(self) -> int:
+        with self.lock:
+            return sum(arrivals.total() - len(arrivals) for arrivals in self.arrivals.values())

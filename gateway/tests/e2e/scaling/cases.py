@@ -11,9 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-import documents
-import payloads
-from payloads import LINES, Shapes, dimensions
+from e2e.scaling import documents, payloads
+from e2e.scaling.payloads import LINES, Shapes, dimensions
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from payloads import NONCE, dump, integer, pairs, repeat, text
-from remote import POD, STARTED
-from wire import field
+from e2e.harness.wire import field
+from e2e.scaling.payloads import NONCE, dump, integer, pairs, repeat, text
+from e2e.scaling.remote import POD, STARTED
 
 
 def target_groups(groups: int = 1, targets: int = 1, labels: int = 1) -> bytes:

@@ -10,7 +10,7 @@ import zlib
 from collections.abc import Callable
 from functools import partial
 
-from wire import double, field, label, sample, varint
+from e2e.harness.wire import double, field, label, sample, varint
 
 Shapes = dict[str, Callable[[int], bytes]]
 

@@ -1,15 +1,13 @@
 """Mocks of the systems that sources read from: the Kubernetes and Docker APIs, and Kafka."""
 
-from __future__ import annotations
-
-import contextlib
-import http.server
-import io
 import json
-import threading
+import queue
+from collections.abc import Iterator
 from functools import cache
-from typing import Any
-from urllib.parse import urlsplit
+
+from confluent_kafka import Producer
+
+from e2e.harness import Request, Response, Testbed
 
 STARTED = "2020-01-01T00:00:00Z"
 STATUS = {"name": "app", "image": "app", "imageID": "app", "ready": True, "restartCount": 0}
@@ -27,46 +25,38 @@ POD = {
 CONTAINER = {"Id": "app", "Config": {"Tty": False}, "State": {"Running": True, "StartedAt": STARTED}}
 
 
-class ApiServer(http.server.ThreadingHTTPServer):
+class ApiServer:
     """Serves one pod and one container. Watches and logs stay open, and receive the input."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), ApiHandler)
-        # Open responses, by the last element of their path.
-        self.streams: dict[str, io.BufferedIOBase] = {}
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+    def __init__(self, testbed: Testbed) -> None:
+        # The chunks for the latest open response, by the last element of its path.
+        self.streams: dict[str, queue.Queue[bytes]] = {}
+        self.address = testbed.backend(self.handle, keep_requests=False).address
 
     def kubeconfig(self) -> str:
-        cluster = {"name": "mock", "cluster": {"server": f"http://127.0.0.1:{self.server_port}"}}
+        cluster = {"name": "mock", "cluster": {"server": f"http://{self.address}"}}
         context = {"name": "mock", "context": {"cluster": "mock"}}
         return json.dumps({"clusters": [cluster], "contexts": [context], "current-context": "mock"})
 
-
-class ApiHandler(http.server.BaseHTTPRequestHandler):
-    server: ApiServer
-
-    def do_GET(self) -> None:
-        url = urlsplit(self.path)
-        name = url.path.rpartition("/")[2]
-        self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n")
-        if name in ("log", "logs") or "watch=true" in url.query:
-            self.server.streams[name] = self.wfile
-            with contextlib.suppress(ConnectionError):
-                self.rfile.read()
-            if self.server.streams.get(name) is self.wfile:
-                del self.server.streams[name]
-            return
+    def handle(self, request: Request) -> object:
+        name = request.path.rpartition("/")[2]
+        if name in ("log", "logs") or request.query.get("watch") == "true":
+            return Response(200, self.stream(name), {"Content-Type": "application/json"})
         items = {"metadata": {"resourceVersion": "1"}, "items": [POD] if name == "pods" else []}
-        documents = {"pod": POD, "json": CONTAINER, "version": {"ApiVersion": "1.44"}}
-        self.wfile.write(json.dumps(documents.get(name, items)).encode())
+        return {"pod": POD, "json": CONTAINER, "version": {"ApiVersion": "1.44"}}.get(name, items)
+
+    def stream(self, name: str) -> Iterator[bytes]:
+        chunks = self.streams[name] = queue.Queue()
+        while True:
+            yield chunks.get()
+            chunks.task_done()
 
 
 @cache
-def kafka_producer() -> Any:
-    """Returns a producer that runs librdkafka's mock broker. Only the Kafka pipelines need the package."""
-    from confluent_kafka import Producer
-
-    return Producer({"test.mock.num.brokers": 1, "log_level": 3, "compression.type": "lz4", "message.max.bytes": 1 << 26})
+def kafka_producer() -> Producer:
+    """Returns a producer that runs librdkafka's mock broker."""
+    config = {"test.mock.num.brokers": 1, "log_level": 3, "compression.type": "lz4", "message.max.bytes": 1 << 26}
+    return Producer(config)
 
 
 def kafka_broker(topic: str) -> str:
