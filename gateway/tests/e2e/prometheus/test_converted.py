@@ -1,29 +1,23 @@
-"""Checks converted configurations against Prometheus.
+"""Converted configurations agree with Prometheus.
 
 Prometheus and Corten run the same relabeling rules, and must produce the same series. Prometheus also scrapes a
 converted Collector `prometheus` exporter in each exposition format.
-
-Usage: converted.py CORTEN
 """
 
-import contextlib
 import json
-import sys
-import tempfile
 import time
-import urllib.request
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
-from check import PATIENCE, Process, ask, free
+import pytest
 
-Json = dict[str, Any]
+from e2e.harness import free_ports, http, wait_until
+from e2e.prometheus.prometheus_server import Prometheus
+
+pytestmark = [pytest.mark.suite("prometheus", part="protocols"), pytest.mark.needs("prometheus")]
 
 AWKWARD = 'a "quoted" \\ line\nbreak é'
 TRACE = "0a" * 16
 
-RULES: list[Json] = [
+RULES = [
     {"source_labels": ["job", "tier"], "regex": "shop;(web|db)", "action": "keep"},
     {"source_labels": ["__scheme__", "__metrics_path__"], "separator": "", "target_label": "how"},
     {"source_labels": ["__scrape_interval__", "__scrape_timeout__"], "target_label": "times"},
@@ -36,39 +30,16 @@ RULES: list[Json] = [
 ]
 
 
-@contextlib.contextmanager
-def running(program: str, config: Json, *flags: str) -> Iterator[str]:
-    """Runs Prometheus or Corten and yields its address."""
-    address = f"127.0.0.1:{free()}"
-    with tempfile.TemporaryDirectory() as directory, open(f"{directory}/log", "w") as log:
-        file, data = Path(directory, "config.yaml"), f"{directory}/data"
-        file.write_text(json.dumps(config))
-        if program == "prometheus":
-            own = [f"--config.file={file}", f"--storage.tsdb.path={data}", f"--web.listen-address={address}"]
-        else:
-            own = ["run", str(file), f"--storage.path={data}", f"--server.http.listen-addr={address}"]
-        process = Process([program, *own, *flags], log, f"http://{address}/-/ready")
-        try:
-            process.start()
-            yield address
-        except BaseException:
-            print(Path(log.name).read_text(), file=sys.stderr)
-            raise
-        finally:
-            process.end()
-
-
-def series(prometheus: str, query: str, count: int = 1) -> list[Json]:
+def series(prometheus, query, count=1):
     """Waits until a query returns `count` series."""
-    for _ in range(PATIENCE * 5):
-        found = ask(prometheus, "query", query=query)["result"]
-        if len(found) == count:
-            return found
-        time.sleep(0.2)
-    raise SystemExit(f"{query}: expected {count} series, got {found}; targets: {ask(prometheus, 'targets')}")
+    return wait_until(
+        lambda: len(found := prometheus.query(query)) == count and found,
+        f"{query} returns {count} series",
+        details=lambda: (prometheus.query(query), prometheus.api("targets")),
+    )
 
 
-def send_metrics(otlp: str) -> None:
+def send_metrics(otlp):
     """Sends two adjacent intervals of every metric type."""
     now = time.time_ns()
     for start in (now - 2 * 10**9, now - 10**9):
@@ -88,37 +59,14 @@ def send_metrics(otlp: str) -> None:
             {"name": "app.size", "exponentialHistogram": {**delta, "dataPoints": [native]}},
             {"name": "app.pause", "summary": {"dataPoints": [summary]}},
         ]
-        body = json.dumps({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]}).encode()
-        request = urllib.request.Request(f"http://{otlp}/v1/metrics", body, {"Content-Type": "application/json"})
-        urllib.request.urlopen(request, timeout=PATIENCE).read()
+        http(f"http://{otlp}/v1/metrics", json={"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]})
 
 
-def job(name: str, target: str) -> Json:
+def job(name, target):
     return {"job_name": name, "scrape_interval": "2s", "static_configs": [{"targets": [target]}]}
 
 
-def check_exposition(prometheus: str, name: str) -> None:
-    """Checks the series of the job that scrapes in the format `name`."""
-    of = f'job="{name}"'
-    series(prometheus, f"app_orders_total{{{of}}} == 10")
-    assert series(prometheus, f"app_load_ratio{{{of}}} == 0")[0]["metric"]["the_text"] == AWKWARD
-    buckets = series(prometheus, f"app_wait_seconds_bucket{{{of}}}", 3)
-    assert {it["metric"]["le"]: it["value"][1] for it in buckets} == {"0.5": "0", "2.5": "4", "+Inf": "6"}, buckets
-    series(prometheus, f'app_pause{{{of},quantile="0.5"}} == 1.25')
-    if name == "protobuf":
-        native = series(prometheus, "app_size")[0]["histogram"][1]
-        assert native["buckets"] == [[0, "1", "2", "4"], [0, "2", "4", "2"]], native
-    else:
-        series(prometheus, f"app_size_sum{{{of}}} == 9")
-    if name != "text":
-        query = f'{{{of},__name__=~"app_orders_total|app_wait_seconds_bucket"}}'
-        # Prometheus commits exemplars just before or after the samples, so wait for a second scrape.
-        series(prometheus, f"count_over_time(up{{{of}}}[1h]) > 1")
-        found = ask(prometheus, "query_exemplars", query=query)
-        assert [it["exemplars"][0]["labels"] for it in found] == [{"trace_id": TRACE}] * 2, found
-
-
-def relabeled_job(target: str) -> Json:
+def relabeled_job(target):
     groups = [{"targets": [target], "labels": {"tier": tier, "emptied": "x"}} for tier in ("web", "db", "cache")]
     return {
         **job("shop", target),
@@ -129,23 +77,10 @@ def relabeled_job(target: str) -> Json:
     }
 
 
-def check_relabeling(corten: str, prometheus: str, shop: Json) -> None:
-    config = {
-        "global": {"external_labels": {"via": "corten"}},
-        "scrape_configs": [shop],
-        "remote_write": [{"url": f"http://{prometheus}/api/v1/write"}],
-    }
-
-    def labels(via: str) -> list[Json]:
-        found = series(prometheus, f'app_orders_total{{job="shop",via="{via}"}}', 2)
-        return sorted(({**it["metric"], "via": ""} for it in found), key=lambda it: it["tier"])
-
-    with running(corten, config, "--config.format=prometheus"):
-        assert labels("corten") == labels(""), (labels("corten"), labels(""))
-
-
-def main(corten: str) -> None:
-    otlp, text, open_metrics, internal = (f"127.0.0.1:{free()}" for _ in range(4))
+@pytest.fixture(scope="module")
+def endpoints(module_testbed):
+    """The scrape targets of a converted Collector that has received metrics."""
+    otlp, text, open_metrics, internal = (f"127.0.0.1:{port}" for port in free_ports(4))
     exporters = {
         "prometheus": {"endpoint": text},
         "prometheus/open": {"endpoint": open_metrics, "enable_open_metrics": True, "send_timestamps": True},
@@ -158,20 +93,56 @@ def main(corten: str) -> None:
             "pipelines": {"metrics": {"receivers": ["otlp"], "exporters": list(exporters)}},
         },
     }
-    shop, exemplars = relabeled_job(text), "--enable-feature=exemplar-storage"
-    jobs = [job("text", text), job("open_metrics", open_metrics), job("internal", internal), shop]
-    with running(corten, collector, "--config.format=otelcol"):
-        send_metrics(otlp)
-        with running("prometheus", {"scrape_configs": jobs}, exemplars, "--web.enable-remote-write-receiver") as server:
-            check_exposition(server, "text")
-            check_exposition(server, "open_metrics")
-            series(server, 'otelcol_receiver_accepted_metric_points{receiver="otlp"} == 10')
-            check_relabeling(corten, server, shop)
-        jobs = [job("protobuf", text)]
-        with running("prometheus", {"scrape_configs": jobs}, f"{exemplars},native-histograms") as server:
-            check_exposition(server, "protobuf")
-    print("converted configurations agree with Prometheus")
+    module_testbed.node(json.dumps(collector), name="collector", flags={"config.format": "otelcol"})
+    send_metrics(otlp)
+    return {"text": text, "open_metrics": open_metrics, "internal": internal}
 
 
-if __name__ == "__main__":
-    main(sys.argv[1])
+@pytest.fixture(scope="module")
+def prometheus(module_testbed, endpoints):
+    jobs = [*(job(name, target) for name, target in endpoints.items()), relabeled_job(endpoints["text"])]
+    return Prometheus(module_testbed, {"scrape_configs": jobs}, "--enable-feature=exemplar-storage")
+
+
+@pytest.mark.parametrize("name", ["text", "open_metrics", "protobuf"])
+def test_exposition_format(name, testbed, endpoints, prometheus):
+    if name == "protobuf":
+        config = {"scrape_configs": [job(name, endpoints["text"])]}
+        prometheus = Prometheus(testbed, config, "--enable-feature=exemplar-storage,native-histograms")
+
+    of = f'job="{name}"'
+    series(prometheus, f"app_orders_total{{{of}}} == 10")
+    assert series(prometheus, f"app_load_ratio{{{of}}} == 0")[0]["metric"]["the_text"] == AWKWARD
+    buckets = series(prometheus, f"app_wait_seconds_bucket{{{of}}}", 3)
+    assert {it["metric"]["le"]: it["value"][1] for it in buckets} == {"0.5": "0", "2.5": "4", "+Inf": "6"}
+    series(prometheus, f'app_pause{{{of},quantile="0.5"}} == 1.25')
+    if name == "protobuf":
+        native = series(prometheus, "app_size")[0]["histogram"][1]
+        assert native["buckets"] == [[0, "1", "2", "4"], [0, "2", "4", "2"]]
+    else:
+        series(prometheus, f"app_size_sum{{{of}}} == 9")
+    if name != "text":
+        query = f'{{{of},__name__=~"app_orders_total|app_wait_seconds_bucket"}}'
+        # Prometheus commits exemplars just before or after the samples, so wait for a second scrape.
+        series(prometheus, f"count_over_time(up{{{of}}}[1h]) > 1")
+        found = prometheus.api("query_exemplars", query=query)
+        assert [it["exemplars"][0]["labels"] for it in found] == [{"trace_id": TRACE}] * 2
+
+
+def test_internal_metrics_of_the_collector(prometheus):
+    series(prometheus, 'otelcol_receiver_accepted_metric_points{receiver="otlp"} == 10')
+
+
+def test_relabeling(start_node, endpoints, prometheus):
+    config = {
+        "global": {"external_labels": {"via": "corten"}},
+        "scrape_configs": [relabeled_job(endpoints["text"])],
+        "remote_write": [{"url": f"{prometheus.url}/api/v1/write"}],
+    }
+    start_node(json.dumps(config), flags={"config.format": "prometheus"})
+
+    def labels(via):
+        found = series(prometheus, f'app_orders_total{{job="shop",via="{via}"}}', 2)
+        return sorted(({**it["metric"], "via": ""} for it in found), key=lambda it: it["tier"])
+
+    assert labels("corten") == labels("")

@@ -1,23 +1,27 @@
-"""Checks that derived counters are exact in Prometheus through a rolling restart and scaling from 3 to 5 to 2 nodes.
+"""Derived counters are exact in Prometheus through a rolling restart and scaling from 3 to 5 to 2 nodes.
 
 Clients send delta sums, cumulative sums and spans to the nodes in turn, and the nodes scrape counters. The server span
 of a request arrives a second after its client span. Only the scrape and flush intervals differ from the defaults.
-
-Requires only the standard library. Usage: counters.py PATH_OF_CORTEN
 """
 
 import collections
 import itertools
-import json
-import pathlib
-import threading
 import time
-import urllib.parse
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
-from elastic import ElasticTier
-from tier import SERIES, Client, TargetHandler, get, main, require, wait_until
+import pytest
+
+from e2e.harness import Node
+from e2e.prometheus.clients import (
+    Client,
+    in_background,
+    in_parallel,
+    json_request,
+    resource,
+    wait_for,
+)
+from e2e.prometheus.tier import SERIES, Targets, Tier, exposition
+
+pytestmark = [pytest.mark.suite("counters", part="cluster"), pytest.mark.needs("prometheus")]
 
 CONFIGURATION = """
 otelcol.receiver.otlp "in" {
@@ -83,29 +87,22 @@ DELTA, CUMULATIVE = 1, 2
 SERVER, CLIENT = 2, 3
 TRACES = 8  # per request
 PAIR_DELAY = 1.0  # seconds
-HEADERS = {"Content-Type": "application/json"}
-
-Request = tuple[str, dict[str, str], bytes]
 
 
-def resource(service: str) -> dict[str, Any]:
-    return {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]}
-
-
-def metrics_request(number: int) -> Request:
+def metrics_request(number):
     """Every request but the first increases each series by one."""
     now = time.time_ns()
 
-    def counter(name: str, temporality: int, start: int, value: int) -> dict[str, Any]:
-        point = {"startTimeUnixNano": start, "timeUnixNano": now, "asInt": value}
-        return {"name": name, "sum": {"aggregationTemporality": temporality, "isMonotonic": True, "dataPoints": [point]}}
+    def counter(name, temporality, start, value):
+        points = [{"startTimeUnixNano": start, "timeUnixNano": now, "asInt": value}]
+        return {"name": name, "sum": {"aggregationTemporality": temporality, "isMonotonic": True, "dataPoints": points}}
 
     metrics = [counter("delta", DELTA, now - 1000, min(number, 1)), counter("cumulative", CUMULATIVE, 1, number)]
     resources = [{"resource": resource(f"app-{n}"), "scopeMetrics": [{"metrics": metrics}]} for n in range(SERIES)]
-    return "/v1/metrics", HEADERS, json.dumps({"resourceMetrics": resources}).encode()
+    return json_request("/v1/metrics", {"resourceMetrics": resources})
 
 
-def spans_request(number: int, kind: int) -> Request:
+def spans_request(number, kind):
     now = time.time_ns()
     span = {
         "name": "GET",
@@ -117,93 +114,60 @@ def spans_request(number: int, kind: int) -> Request:
     }
     spans = [{**span, "traceId": f"{number + 1:016x}{n:016x}"} for n in range(TRACES)]
     resources = [{"resource": resource("shop" if kind == CLIENT else "stock"), "scopeSpans": [{"spans": spans}]}]
-    return "/v1/traces", HEADERS, json.dumps({"resourceSpans": resources}).encode()
+    return json_request("/v1/traces", {"resourceSpans": resources})
 
 
-class CounterHandler(TargetHandler):
-    """Exposes a counter that starts at 1000, so that unconverted samples cannot pass the check."""
+class CounterTargets(Targets):
+    """Expose a counter that starts at 1000, so that unconverted samples cannot pass the check."""
 
     increase = 0
 
-    def do_GET(self) -> None:
-        body = f"# TYPE scraped_total counter\nscraped_total {1000 + self.increase}\n".encode()
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
+    def handle(self, _):
+        return exposition(f"# TYPE scraped_total counter\nscraped_total {1000 + self.increase}\n")
 
 
-class CounterTier(ElasticTier):
-    def __init__(self, corten: str, directory: pathlib.Path) -> None:
-        super().__init__(corten, directory)
-        (directory / "config.alloy").write_text(CONFIGURATION)
-        for node in self.nodes:
-            node.command.append("--stability.level=experimental")
+class CounterTier(Tier):
+    def __init__(self, testbed):
+        flags = {"stability.level": "experimental"}
+        super().__init__(testbed, 5, CONFIGURATION, targets=CounterTargets(testbed), flags=flags)
+        self.nodes[4].flags["cluster.handoff-timeout"] = "1m"
+        self.metrics_requests = self.span_pairs = 0
 
-        self.targets.RequestHandlerClass = CounterHandler
-        self.metrics_requests = 0
-        self.span_pairs = 0
-
-    def connect(self) -> Client:
-        return Client([node.environment["OTLP_PORT"] for node in self.nodes], None)
-
-    def send(self, client: Client, request: Request) -> None:
-        require("a request is accepted", lambda: any(client.send(*request) for _ in self.nodes))
-
-    def send_metrics(self, stop: threading.Event) -> None:
-        client = self.connect()
+    def send_metrics(self, stop):
+        client = Client(self.nodes, "otlp")
         while not stop.wait(0.2):
-            self.send(client, metrics_request(self.metrics_requests))
-            CounterHandler.increase = self.metrics_requests
+            client.send(metrics_request(self.metrics_requests), len(self.nodes))
+            self.targets.increase = self.metrics_requests
             self.metrics_requests += 1
 
-    def send_spans(self, stop: threading.Event) -> None:
-        client = self.connect()
-        unpaired: collections.deque[tuple[float, int]] = collections.deque()
+    def send_spans(self, stop):
+        client, unpaired = Client(self.nodes, "otlp"), collections.deque()
         while unpaired or not stop.is_set():
             if not stop.is_set():
-                self.send(client, spans_request(self.span_pairs, CLIENT))
+                client.send(spans_request(self.span_pairs, CLIENT), len(self.nodes))
                 unpaired.append((time.monotonic() + PAIR_DELAY, self.span_pairs))
                 self.span_pairs += 1
 
             time.sleep(0.2)
             while unpaired and unpaired[0][0] <= time.monotonic():
-                self.send(client, spans_request(unpaired.popleft()[1], SERVER))
+                client.send(spans_request(unpaired.popleft()[1], SERVER), len(self.nodes))
 
-    def wait_for_new_samples(self) -> None:
+    def wait_for_new_samples(self):
         goal = self.metrics_requests + 15
-        require("more metrics are accepted", lambda: self.metrics_requests >= goal)
+        wait_for(lambda: self.metrics_requests >= goal, "more metrics are accepted")
 
-    def apply_faults(self) -> None:
-        for node in self.nodes[:3]:
-            self.wait_for_new_samples()
-            node.stop()
-            node.start()
-            print(f"restarted {node.log.stem}", flush=True)
+    def total(self, expression):
+        return sum(float(series["value"][1]) for series in self.prometheus.query(expression))
 
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda node: node.start(), self.nodes[3:]))
-        print("scaled to five nodes", flush=True)
-        self.wait_for_new_samples()
-        self.remove_together([self.nodes[0], self.nodes[1], self.nodes[4]])
-
-    def query(self, expression: str) -> list[dict[str, Any]]:
-        parameters = urllib.parse.urlencode({"query": expression})
-        return list(json.loads(get(self.prometheus.port, f"/api/v1/query?{parameters}"))["data"]["result"])
-
-    def total(self, expression: str) -> float:
-        return sum(float(series["value"][1]) for series in self.query(expression))
-
-    def increase(self, selector: str) -> float:
+    def increase(self, selector):
         """What `sum(increase())` computes before it extrapolates to the ends of its range."""
         total = 0.0
-        for series in self.query(f"{selector}[1h]"):
+        for series in self.prometheus.query(f"{selector}[1h]"):
             values = [float(value) for _, value in series["values"]]
             total += sum(new - old if new >= old else new for old, new in itertools.pairwise(values))
         return total
 
-    def results(self) -> dict[str, tuple[float, int]]:
+    def results(self):
         """The actual and the expected value of each check."""
         results = {}
         for name in ["delta_total", "cumulative_total", "scraped_total"]:
@@ -221,27 +185,24 @@ class CounterTier(ElasticTier):
         }
         return results | {name: (self.increase(name), expected) for name, expected in increases.items()}
 
-    def check(self) -> None:
-        for server in [self.prometheus, *self.nodes[:3]]:
-            server.start()
-        require("every target has a baseline", lambda: len(self.query("scraped_total")) == SERIES)
 
-        stop = threading.Event()
-        with ThreadPoolExecutor() as pool:
-            clients = [pool.submit(self.send_metrics, stop), pool.submit(self.send_spans, stop)]
-            try:
-                self.apply_faults()
-            finally:
-                stop.set()
-                for client in clients:
-                    client.result()
+def test_counters_are_exact(testbed):
+    tier = CounterTier(testbed)
+    nodes = tier.nodes
+    for process in tier.prometheus, *nodes[:3]:
+        process.start()
+    wait_for(lambda: len(tier.prometheus.query("scraped_total")) == SERIES, "every target has a baseline")
 
-        is_exact = wait_until(lambda: all(actual == expected for actual, expected in self.results().values()))
-        for name, (actual, expected) in self.results().items():
-            print(f"{name}: {actual:.0f}, expected {expected}")
-        if not is_exact:
-            raise SystemExit("counters are not exact")
+    with in_background(tier.send_metrics, tier.send_spans):
+        for node in nodes[:3]:
+            tier.wait_for_new_samples()
+            assert node.stop() == 0
+            node.start()
+        in_parallel(Node.start, nodes[3:])
+        tier.wait_for_new_samples()
+        tier.remove([nodes[0], nodes[1], nodes[4]])
 
+    def is_exact():
+        return all(actual == expected for actual, expected in tier.results().values())
 
-if __name__ == "__main__":
-    main(CounterTier)
+    wait_for(is_exact, "the actual values equal the expected ones", details=tier.results)

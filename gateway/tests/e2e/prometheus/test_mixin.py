@@ -1,20 +1,15 @@
-"""Checks the mixin's alert rules and dashboard queries in Prometheus, on a gateway whose backend is down.
-
-Usage: mixin.py CORTEN
-"""
+"""The mixin's alert rules pass their tests, and its dashboards have data for a gateway whose backend is down."""
 
 import json
-import subprocess
-import sys
-import tempfile
-import time
-import urllib.parse
-import urllib.request
-from pathlib import Path
 
-from check import PATIENCE, free
+import pytest
 
-MIXIN = Path(__file__).resolve().parents[4] / "examples" / "mixin"
+from e2e.harness import REPOSITORY, free_port, run, wait_until
+from e2e.prometheus.prometheus_server import Prometheus
+
+pytestmark = [pytest.mark.suite("prometheus", part="protocols"), pytest.mark.needs("prometheus")]
+
+MIXIN = REPOSITORY / "examples/mixin"
 
 CONFIGURATION = """
 prometheus.exporter.self "default" { }
@@ -23,12 +18,12 @@ prometheus.scrape "default" {
 	targets         = prometheus.exporter.self.default.targets
 	scrape_interval = "1s"
 	scrape_timeout  = "1s"
-	forward_to      = [prometheus.remote_write.away.receiver]
+	forward_to      = [prometheus.remote_write.down.receiver]
 }
 
-prometheus.remote_write "away" {
+prometheus.remote_write "down" {
 	endpoint {
-		url = "http://AWAY/"
+		url = "http://UNUSED_ADDRESS/"
 	}
 }
 """
@@ -46,44 +41,17 @@ def panels():
                 yield panel["title"], query.replace("$instance", ".*")
 
 
-def unanswered(prometheus):
-    """Returns the queries without a result. An invalid query raises an error."""
-    for title, query in panels():
-        with urllib.request.urlopen(f"http://{prometheus}/api/v1/query?{urllib.parse.urlencode({'query': query})}") as answer:
-            if not json.load(answer)["data"]["result"] and title not in EMPTY:
-                yield f"{title}: {query}"
+def test_alert_rules():
+    run("promtool", "test", "rules", MIXIN / "alerts.test.yaml")
 
 
-def main(corten):
-    subprocess.run(["promtool", "test", "rules", MIXIN / "alerts.test.yaml"], check=True)
-    admin, peer, prometheus, away = (f"127.0.0.1:{free()}" for _ in range(4))
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        (folder / "config.alloy").write_text(CONFIGURATION.replace("AWAY", away))
-        (folder / "key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
-        scrape = {"job_name": "corten", "scrape_interval": "1s", "static_configs": [{"targets": [admin]}]}
-        (folder / "prometheus.yml").write_text(json.dumps({"rule_files": [str(MIXIN / "alerts.yaml")], "scrape_configs": [scrape]}))
-        cluster = ["--cluster.enabled", "--cluster.key-file=key", f"--cluster.advertise-address={admin}", f"--cluster.peer-listen-addr={peer}"]
-        commands = [
-            [corten, "run", "config.alloy", "--storage.path=wal", f"--server.http.listen-addr={admin}", *cluster],
-            ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={prometheus}"],
-        ]
-        running = [subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL) for command in commands]
-        try:
-            end, left = time.monotonic() + PATIENCE, ["nothing was asked"]
-            while left:
-                assert time.monotonic() < end, "\n".join(left)
-                time.sleep(1)
-                try:
-                    left = list(unanswered(prometheus))
-                except OSError as error:
-                    left = [str(error)]
-        finally:
-            for process in running:
-                process.kill()
-                process.wait()
-    print(f"{len(list(panels()))} passed, 0 failed")
+def test_dashboard_queries_return_series(testbed):
+    [node] = testbed.cluster(CONFIGURATION.replace("UNUSED_ADDRESS", f"127.0.0.1:{free_port()}"), 1)
+    job = {"job_name": "corten", "scrape_interval": "1s", "static_configs": [{"targets": [node.address]}]}
+    prometheus = Prometheus(testbed, {"rule_files": [str(MIXIN / "alerts.yaml")], "scrape_configs": [job]})
 
+    def without_result():
+        # The panels in EMPTY are queried too, because an invalid query raises an error.
+        return [f"{title}: {query}" for title, query in panels() if not prometheus.query(query) and title not in EMPTY]
 
-if __name__ == "__main__":
-    main(sys.argv[1])
+    wait_until(lambda: not without_result(), "every query has a result", interval=1, details=without_result)

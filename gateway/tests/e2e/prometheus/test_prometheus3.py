@@ -1,226 +1,173 @@
-"""Checks Corten's model of Prometheus 3 against its handlers, and that one client's rejected data stops no other.
+"""Corten's model of Prometheus 3 matches its error responses, and one client's rejected data stops no other."""
 
-Usage: prometheus3.py CORTEN SERVER [UNITTEST_ARGUMENTS], where SERVER is built from server/.
-"""
-
-import json
 import re
-import sys
-import tempfile
 import time
-import unittest
-import urllib.error
-import urllib.request
-from http.client import HTTPMessage
-from pathlib import Path
 
-from check import PATIENCE, Process, ask, free, send
-from wire import field, histogram, label, sample, snappy, varint
+import pytest
 
-RESPONSES = Path(__file__).resolve().parents[3] / "engine/src/delivery/classify/model/responses/prometheus.txt"
+from e2e.harness import REPOSITORY, http, wait_until
+from e2e.harness.programs import PROMETHEUS_3
+from e2e.harness.wire import field, histogram, label, sample, snappy, varint
+from e2e.prometheus.clients import remote_write, resource
+from e2e.prometheus.prometheus_server import Prometheus
+
+pytestmark = [pytest.mark.suite("prometheus3", part="backends"), pytest.mark.needs(PROMETHEUS_3)]
+
+RESPONSES = REPOSITORY / "gateway/engine/src/delivery/classify/model/responses/prometheus.txt"
 MINUTE = 60_000
-DELTA = 1
-CUMULATIVE = 2
-
-Response = tuple[int, HTTPMessage, str]
-# Metric names with timestamps in milliseconds.
-Samples = list[tuple[str, int]]
+DELTA, CUMULATIVE = 1, 2
 
 CONFIG = """
 prometheus.receive_http "in" {
   http {
     listen_address = "127.0.0.1"
-    listen_port    = WRITE_PORT
+    listen_port    = encoding.from_json(sys.env("WRITE_PORT"))
   }
   forward_to = [prometheus.remote_write.out.receiver]
 }
 prometheus.remote_write "out" {
-  endpoint { url = "http://PROMETHEUS/api/v1/write" }
+  endpoint { url = sys.env("PROMETHEUS") + "/api/v1/write" }
 }
 otelcol.receiver.otlp "in" {
-  http { endpoint = "127.0.0.1:OTLP_PORT" }
+  http { endpoint = "127.0.0.1:" + sys.env("OTLP_PORT") }
   output { metrics = [otelcol.exporter.otlphttp.out.input] }
 }
 otelcol.exporter.otlphttp "out" {
-  client { endpoint = "http://PROMETHEUS/api/v1/otlp" }
+  client { endpoint = sys.env("PROMETHEUS") + "/api/v1/otlp" }
 }
 """
 
 
-def post(url: str, body: bytes, headers: dict[str, str]) -> Response:
-    try:
-        response = urllib.request.urlopen(urllib.request.Request(url, body, headers), timeout=PATIENCE)
-    except urllib.error.HTTPError as error:
-        response = error
-    with response:
-        return response.status, response.headers, response.read().decode().strip()
-
-
-def encode_v1(samples: Samples, value: float = 1) -> bytes:
+def encode_v1(samples, value=1):
+    """`samples` are metric names with timestamps in milliseconds."""
     return b"".join(field(1, label("__name__", name) + sample(value, at)) for name, at in samples)
 
 
-def encode_v2(samples: Samples) -> bytes:
+def encode_v2(samples):
     body = field(4, b"") + field(4, b"__name__")
     for symbol, (name, at) in enumerate(samples, start=2):
         body += field(4, name.encode()) + field(5, field(1, varint(1) + varint(symbol)) + sample(1, at))
     return body
 
 
-def build_sum(name: str, at: int, temporality: int = CUMULATIVE) -> dict[str, object]:
+def build_sum(name, at, temporality=CUMULATIVE):
     points = [{"timeUnixNano": str(at * 10**6), "asInt": "1"}]
     return {"name": name, "sum": {"dataPoints": points, "aggregationTemporality": temporality}}
 
 
-def export_metrics(url: str, service: str, metrics: list[dict[str, object]]) -> Response:
-    resource = {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]}
-    request = {"resourceMetrics": [{"resource": resource, "scopeMetrics": [{"metrics": metrics}]}]}
-    return post(f"{url}/v1/metrics", json.dumps(request).encode(), {"Content-Type": "application/json"})
+def export_metrics(url, service, metrics):
+    resources = [{"resource": resource(service), "scopeMetrics": [{"metrics": metrics}]}]
+    return http(f"{url}/v1/metrics", json={"resourceMetrics": resources}, check=False)
 
 
-def find_outcome(status: int, message: str) -> str:
+def find_outcome(response):
     """The outcome that the model's unit test expects for a response, whatever its numbers are."""
+    status, message = str(response.status_code), response.text.strip()
     for line in RESPONSES.read_text().splitlines():
         statuses, outcome, listed = line.split(" | ", 2)
-        if str(status) in statuses.split() and re.sub(r"\d+", "", listed) == re.sub(r"\d+", "", message):
+        if status in statuses.split() and re.sub(r"\d+", "", listed) == re.sub(r"\d+", "", message):
             return outcome
-    raise AssertionError(f"{RESPONSES.name} does not list {status} {message}")
+    pytest.fail(f"{RESPONSES.name} does not list {status} {message}")
 
 
-class PrometheusTest(unittest.TestCase):
-    def setUp(self) -> None:
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.log = self.enterContext((self.directory / "log").open("w"))
-        self.address = f"127.0.0.1:{free()}"
+class Prometheus3(Prometheus):
+    """Starts with an out-of-order window, and with a sample of `up` at `now`."""
+
+    def __init__(self, testbed, window="0s"):
+        config = {"storage": {"tsdb": {"out_of_order_time_window": window}}}
+        super().__init__(testbed, config, "--web.enable-otlp-receiver", binary=PROMETHEUS_3.path)
         self.now = int(time.time() * 1000) - MINUTE
+        remote_write(f"{self.url}/api/v1/write", encode_v1([("up", self.now)]))
 
-    def start_process(self, command: list[str], address: str) -> None:
-        process = Process(command, self.log, f"http://{address}/-/ready")
-        try:
-            process.start()
-        except SystemExit as error:
-            self.fail(f"{error}: {(self.directory / 'log').read_text()}")
-        finally:
-            self.addCleanup(process.kill)
+    def count_samples(self, name_pattern):
+        return sum(len(series.get("values", [])) for series in self.query(f'{{__name__=~"{name_pattern}"}}[1d]'))
 
-    def start_prometheus(self, window: str = "0s") -> None:
-        """Starts the server with an out-of-order window, and stores a current sample of `up`."""
-        config = self.directory / "prometheus.yml"
-        config.write_text(json.dumps({"storage": {"tsdb": {"out_of_order_time_window": window}}}))
-        command = [
-            sys.argv[2],
-            f"--config.file={config}",
-            f"--storage.tsdb.path={self.directory / 'tsdb'}",
-            f"--web.listen-address={self.address}",
-            "--web.enable-remote-write-receiver",
-            "--web.enable-otlp-receiver",
-        ]
-        self.start_process(command, self.address)
-        send(f"http://{self.address}/api/v1/write", encode_v1([("up", self.now)]))
+    def wait_for_samples(self, name_pattern, expected):
+        wait_until(lambda: self.count_samples(name_pattern) >= expected, f"{expected} samples of {name_pattern} arrive")
+        assert self.count_samples(name_pattern) == expected
 
-    def count_samples(self, name_pattern: str) -> int:
-        result = ask(self.address, "query", query=f'{{__name__=~"{name_pattern}"}}[1d]')["result"]
-        return sum(len(series.get("values", [])) for series in result)
-
-
-class ModelTest(PrometheusTest):
-    def write(self, body: bytes, message: str = "prometheus.WriteRequest") -> Response:
+    def write(self, body, message="prometheus.WriteRequest"):
         headers = {"Content-Type": f"application/x-protobuf;proto={message}", "Content-Encoding": "snappy"}
-        return post(f"http://{self.address}/api/v1/write", snappy(body), headers)
+        return http(f"{self.url}/api/v1/write", snappy(body), headers=headers, check=False)
 
-    def assert_rolled_back(self, response: Response, outcome: str) -> None:
-        status, _, message = response
-        with self.subTest(message):
-            self.assertEqual(find_outcome(status, message), outcome)
-            self.assertEqual(self.count_samples("valid"), 0)
+    def assert_write_is_rolled_back(self, invalid, outcome):
+        assert find_outcome(self.write(encode_v1([("valid", self.now)]) + invalid)) == outcome
+        assert self.count_samples("valid") == 0
 
-    def check_write(self, invalid: bytes, outcome: str) -> None:
-        self.assert_rolled_back(self.write(encode_v1([("valid", self.now)]) + invalid), outcome)
-
-    def check_export(self, invalid: list[dict[str, object]], outcome: str) -> None:
-        metrics = [build_sum("valid", self.now), *invalid]
-        self.assert_rolled_back(export_metrics(f"http://{self.address}/api/v1/otlp", "", metrics), outcome)
-
-    def check_timestamp(self, minutes: int, outcome: str) -> None:
-        at = self.now + minutes * MINUTE
-        self.check_write(encode_v1([("up", at)], value=2), outcome)
-        self.check_export([build_sum("up", at)], outcome)
-
-    def test_timestamp_errors(self) -> None:
-        self.start_prometheus()
-        self.check_timestamp(-1, "out_of_order RolledBack Stale")
-        self.check_timestamp(-120, "out_of_order RolledBack Expired")
-        self.check_timestamp(120, "too_far_in_future RolledBack Premature")
-        self.check_write(encode_v1([("up", self.now)], value=2), "out_of_order RolledBack Stale")
-
-    def test_sample_before_the_out_of_order_window(self) -> None:
-        self.start_prometheus(window="90m")
-        self.check_timestamp(-120, "out_of_order RolledBack Stale")
-
-    def test_invalid_histogram(self) -> None:
-        self.start_prometheus()
-        # The count of -1 is encoded in its bucket as a large positive number.
-        series = label("__name__", "latency") + histogram(-1, 1, self.now)
-        self.check_write(field(1, series), "invalid RolledBack Item")
-
-    def test_translation_errors(self) -> None:
-        self.start_prometheus()
-        delta = build_sum("jobs", self.now, DELTA)
-        self.check_export([delta], "invalid RolledBack MetricType")
-        self.check_export([{"name": "jobs", "gauge": {}}], "invalid RolledBack EmptyMetric")
-        self.check_export([delta, build_sum("up", self.now - 120 * MINUTE)], "out_of_order RolledBack Expired")
-
-    def test_remote_write_2_counts_the_stored_samples(self) -> None:
-        self.start_prometheus()
-        for minutes, cause in [(1, "Stale"), (120, "Expired")]:
-            body = encode_v2([("up", self.now - minutes * MINUTE), (cause, self.now)])
-            status, headers, message = self.write(body, "io.prometheus.write.v2.Request")
-            self.assertEqual(find_outcome(status, message).split()[-1], cause)
-            self.assertEqual(headers["X-Prometheus-Remote-Write-Samples-Written"], "1")
-            self.assertEqual(self.count_samples(cause), 1)
+    def assert_export_is_rolled_back(self, invalid, outcome):
+        response = export_metrics(f"{self.url}/api/v1/otlp", "", [build_sum("valid", self.now), *invalid])
+        assert find_outcome(response) == outcome
+        assert self.count_samples("valid") == 0
 
 
-class IsolationTest(PrometheusTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.start_prometheus()
-        write_port = str(free())
-        otlp_port = str(free())
-        self.write_url = f"http://127.0.0.1:{write_port}/api/v1/metrics/write"
-        self.otlp_url = f"http://127.0.0.1:{otlp_port}"
-
-        config = self.directory / "config.alloy"
-        text = CONFIG.replace("WRITE_PORT", write_port).replace("OTLP_PORT", otlp_port)
-        config.write_text(text.replace("PROMETHEUS", self.address))
-        admin = f"127.0.0.1:{free()}"
-        flags = [f"--server.http.listen-addr={admin}", f"--storage.path={self.directory / 'data'}"]
-        self.start_process([sys.argv[1], "run", str(config), *flags], admin)
-
-    def wait_for_samples(self, name_pattern: str, expected: int) -> None:
-        deadline = time.monotonic() + PATIENCE
-        while self.count_samples(name_pattern) < expected and time.monotonic() < deadline:
-            time.sleep(0.5)
-        self.assertEqual(self.count_samples(name_pattern), expected, name_pattern)
-
-    def test_delta_client_does_not_stop_another(self) -> None:
-        for at in range(self.now, self.now + 10_000, 1000):
-            for service, temporality in [("worker", DELTA), ("shop", CUMULATIVE)]:
-                metrics = [build_sum(f"{service}_{number}", at, temporality) for number in range(50)]
-                self.assertEqual(export_metrics(self.otlp_url, service, metrics)[0], 200)
-        self.wait_for_samples("shop_.*", 500)
-
-    def test_expired_backlog_does_not_stop_another_client(self) -> None:
-        for minutes in range(115, 0, -10):
-            at = self.now - minutes * MINUTE
-            send(self.write_url, encode_v1([(f"edge_{number}", at) for number in range(500)]))
-        send(self.write_url, encode_v1([("live", self.now)]))
-        self.wait_for_samples("live", 1)
-        self.wait_for_samples("edge_.*", 3000)
-
-        with urllib.request.urlopen(f"http://{self.address}/metrics", timeout=PATIENCE) as response:
-            counts = re.findall(r"prometheus_http_requests_total\{.*\} (\d+)", response.read().decode())
-        self.assertLess(sum(map(int, counts)), 500, "expired samples must not cost one request each")
+@pytest.fixture
+def prometheus(testbed):
+    return Prometheus3(testbed)
 
 
-if __name__ == "__main__":
-    unittest.main(argv=[sys.argv[0], *sys.argv[3:]])
+@pytest.fixture
+def node(start_node, prometheus):
+    return start_node(CONFIG, ports=["write", "otlp"], environment={"PROMETHEUS": prometheus.url})
+
+
+@pytest.mark.parametrize(
+    ("window", "minutes", "outcome"),
+    [
+        ("0s", -1, "out_of_order RolledBack Stale"),
+        ("0s", -120, "out_of_order RolledBack Expired"),
+        ("0s", 120, "too_far_in_future RolledBack Premature"),
+        ("90m", -120, "out_of_order RolledBack Stale"),
+    ],
+)
+def test_timestamp_error(testbed, window, minutes, outcome):
+    prometheus = Prometheus3(testbed, window)
+    at = prometheus.now + minutes * MINUTE
+    prometheus.assert_write_is_rolled_back(encode_v1([("up", at)], value=2), outcome)
+    prometheus.assert_export_is_rolled_back([build_sum("up", at)], outcome)
+
+
+def test_duplicate_timestamp(prometheus):
+    duplicate = encode_v1([("up", prometheus.now)], value=2)
+    prometheus.assert_write_is_rolled_back(duplicate, "out_of_order RolledBack Stale")
+
+
+def test_invalid_histogram(prometheus):
+    # The count of -1 is encoded in its bucket as a large positive number.
+    series = label("__name__", "latency") + histogram(-1, 1, prometheus.now)
+    prometheus.assert_write_is_rolled_back(field(1, series), "invalid RolledBack Item")
+
+
+def test_translation_errors(prometheus):
+    delta, expired = build_sum("jobs", prometheus.now, DELTA), build_sum("up", prometheus.now - 120 * MINUTE)
+    prometheus.assert_export_is_rolled_back([delta], "invalid RolledBack MetricType")
+    prometheus.assert_export_is_rolled_back([{"name": "jobs", "gauge": {}}], "invalid RolledBack EmptyMetric")
+    prometheus.assert_export_is_rolled_back([delta, expired], "out_of_order RolledBack Expired")
+
+
+@pytest.mark.parametrize(("minutes", "cause"), [(1, "Stale"), (120, "Expired")])
+def test_remote_write_2_counts_the_stored_samples(prometheus, minutes, cause):
+    body = encode_v2([("up", prometheus.now - minutes * MINUTE), (cause, prometheus.now)])
+    response = prometheus.write(body, "io.prometheus.write.v2.Request")
+    assert find_outcome(response).split()[-1] == cause
+    assert response.headers["X-Prometheus-Remote-Write-Samples-Written"] == "1"
+    assert prometheus.count_samples(cause) == 1
+
+
+def test_delta_client_does_not_stop_another(prometheus, node):
+    for at in range(prometheus.now, prometheus.now + 10_000, 1000):
+        for service, temporality in ("worker", DELTA), ("shop", CUMULATIVE):
+            metrics = [build_sum(f"{service}_{number}", at, temporality) for number in range(50)]
+            assert export_metrics(f"http://127.0.0.1:{node.ports['otlp']}", service, metrics).status_code == 200
+    prometheus.wait_for_samples("shop_.*", 500)
+
+
+def test_expired_backlog_does_not_stop_another_client(prometheus, node):
+    url = f"http://127.0.0.1:{node.ports['write']}/api/v1/metrics/write"
+    for minutes in range(115, 0, -10):
+        remote_write(url, encode_v1([(f"edge_{number}", prometheus.now - minutes * MINUTE) for number in range(500)]))
+    remote_write(url, encode_v1([("live", prometheus.now)]))
+    prometheus.wait_for_samples("live", 1)
+    prometheus.wait_for_samples("edge_.*", 3000)
+
+    writes = prometheus.metric("prometheus_http_requests_total", handler="/api/v1/write")
+    assert 0 < writes < 500, "expired samples must not cost one request each"

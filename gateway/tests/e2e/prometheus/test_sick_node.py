@@ -1,204 +1,155 @@
-"""Makes one of three gateways fail in different ways, in front of a Prometheus with default settings.
+"""One of three nodes has a full or slow disk, a blocked port or a skewed clock, hangs, crashes or returns late.
 
-Clients write to the two healthy nodes. Each scenario prints how long they were refused and the longest gap between two
-scrapes, and checks that Prometheus has every acknowledged sample.
-
-Needs a mount namespace of its own. Usage: sick_node.py PATH_OF_CORTEN [SCENARIO...]
+Clients write to the two healthy nodes, and a Prometheus with default settings must store every acknowledged sample.
+Each test prints the longest gap between two samples. `TESTS=full_disk` selects one.
 """
 
 import contextlib
 import itertools
-import json
 import os
-import pathlib
+import shlex
 import signal
-import subprocess
-import sys
 import time
-import urllib.parse
+from pathlib import Path
 
-from tier import SERIES, Tier, get, main, missing_samples, require
+import pytest
 
+from e2e.harness import Tool, run
+from e2e.prometheus.clients import wait_for
+from e2e.prometheus.tier import CONFIGURATION, SERIES, Tier
+
+SOURCE = Path(__file__).with_name("faults.c")
+FAULTS = Tool("sick-node-faults.so", f'cc -shared -fPIC -o "$path" {shlex.quote(str(SOURCE))}', ["cc"], [SOURCE])
 SCRAPE_INTERVAL = 10  # seconds
 FAULT_SECONDS = 25
 
-
-def flag(node, name):
-    return next(word.split("=", 1)[1] for word in node.command if word.startswith(f"{name}="))
-
-
-def run_command(node, *words):
-    command = [node.command[0], *words, f"--server=http://127.0.0.1:{node.port}"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+pytestmark = [
+    pytest.mark.suite("sick-node", part="cluster"),
+    pytest.mark.needs("prometheus", FAULTS),
+    pytest.mark.namespaces("mount"),
+]
 
 
-class SickNode(Tier):
-    """A scenario defines `fault`, and the words that `corten cluster status` must report it with."""
-
-    report = ""
-
-    def __init__(self, corten, directory):
-        super().__init__(corten, directory)
-        self.directory = directory
+class SickTier(Tier):
+    def __init__(self, testbed):
+        super().__init__(testbed, config=CONFIGURATION.replace('interval = "2s"', f'interval = "{SCRAPE_INTERVAL}s"'))
         *self.healthy, self.sick = self.nodes
-        configuration = directory / "config.alloy"
-        configuration.write_text(configuration.read_text().replace('interval = "2s"', f'interval = "{SCRAPE_INTERVAL}s"'))
-
-        library = directory / "faults.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("faults.c")], check=True)
+        self.send_to(self.healthy)
         for node in self.nodes:
-            node.log.with_suffix(".faults").mkdir()
-            node.environment |= {"LD_PRELOAD": str(library), "FAULTS": str(node.log.with_suffix(".faults"))}
-        for client, variable in zip(self.clients.values(), ["WRITE_PORT", "OTLP_PORT"]):
-            client.ports = itertools.cycle([node.environment[variable] for node in self.healthy])
+            node.environment |= {"LD_PRELOAD": FAULTS.path, "FAULTS": node.directory}
 
     @contextlib.contextmanager
-    def injected(self, name, nodes):
-        files = [node.log.with_suffix(".faults") / name for node in nodes]
-        for file in files:
-            file.touch()
-        yield
-        for file in files:
-            file.unlink()
+    def scenario(self):
+        """The block causes a fault and ends it. The cluster must then recover, and have lost nothing."""
+        with self.under_load():
+            self.wait_for_ring()
+            self.wait_for_new_samples()
+            yield
+            self.wait_for_ring()
+            self.wait_for_new_samples()
 
-    def query(self, text):
-        return json.loads(get(self.prometheus.port, "/api/v1/query?" + urllib.parse.urlencode({"query": text})))["data"]["result"]
-
-    def is_whole(self):
-        return all(node.metric("corten_cluster_ring_members") == len(self.nodes) for node in self.nodes)
-
-    def apply_faults(self):
-        require("all nodes are in the ring", self.is_whole)
-        self.wait_for_new_samples()
-
-        with self.fault():
-            time.sleep(FAULT_SECONDS)
-            status = run_command(self.healthy[0], "cluster", "status").stdout
-            assert self.report in status, status
-            assert "withdrawn" not in self.report or not self.sick.is_ready(), "the withdrawn node is ready"
-            current = len(self.query("count_over_time(written[10s])"))
-            assert current >= SERIES // 2, f"only {current} series are current"
-
-        require("all nodes are in the ring again", self.is_whole)
-        self.wait_for_new_samples()
-
-    def expected(self):
-        counts = super().expected()
         # A scrape is not acknowledged, so a sick node loses those that it cannot commit.
-        self.interrupted = {("scraped", target, n) for target, count in enumerate(counts["scraped"]) for n in range(count)}
-        return counts
-
-    def check(self):
-        super().check()
-        gaps = {}
-        for name in ["written", "exported", "scraped"]:
-            steps = (itertools.pairwise(series["values"]) for series in self.query(f"{name}[1h]"))
-            gaps[name] = round(max(later[0] - earlier[0] for earlier, later in itertools.chain(*steps)), 1)
-        print(f"longest gaps in seconds: {gaps}", flush=True)
-
-
-class FullDisk(SickNode):
-    report = "node-2 has withdrawn from the ring: its WAL refuses writes"
-
-    def check(self):
-        self.storage = pathlib.Path(flag(self.sick, "--storage.path"))
-        self.storage.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=700m", "none", self.storage], check=True)
-        super().check()
-        subprocess.run(["umount", "--lazy", self.storage], check=True)
+        self.assert_all_stored(self.expected() | {"scraped": []})
+        for name in "written", "exported", "scraped":
+            steps = (itertools.pairwise(series["values"]) for series in self.prometheus.query(f"{name}[1h]"))
+            gap = max(later[0] - earlier[0] for earlier, later in itertools.chain(*steps))
+            print(f"{name}: the longest gap was {gap:.1f} s")
 
     @contextlib.contextmanager
-    def fault(self):
-        space = os.statvfs(self.storage)
-        with open(self.storage / "ballast", "wb") as file:
-            os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - (1 << 20))
+    def injected(self, fault, nodes):
+        """Enables a fault of faults.c."""
+        for node in nodes:
+            (node.directory / fault).touch()
         yield
-        (self.storage / "ballast").unlink()
+        for node in nodes:
+            (node.directory / fault).unlink()
 
+    def count_current_series(self):
+        return len(self.prometheus.query("count_over_time(written[10s])"))
 
-class SlowDisk(SickNode):
-    report = "node-2 has withdrawn from the ring: its disk takes"
-
-    def fault(self):
-        return self.injected("slow-disk", [self.sick])
-
-
-class BlockedPeerPort(SickNode):
-    report = "node-2 has withdrawn from the ring: other members cannot reach"
-
-    def fault(self):
-        return self.injected("port-" + flag(self.sick, "--cluster.peer-listen-addr").split(":")[1], self.healthy)
-
-
-class BrokenEgress(SickNode):
-    def fault(self):
-        return self.injected(f"port-{self.prometheus.port}", [self.sick])
-
-
-class Hang(SickNode):
-    report = "unreachable members: node-2"
-
-    @contextlib.contextmanager
-    def fault(self):
-        self.sick.process.send_signal(signal.SIGSTOP)
-        yield
-        self.sick.process.send_signal(signal.SIGCONT)
-
-
-class Crash(SickNode):
-    report = "unreachable members: node-2"
-
-    @contextlib.contextmanager
-    def fault(self):
-        self.sick.kill()
-        yield
-        self.sick.start()
-
-
-class SkewedClock(SickNode):
-    report = "the clock of node-2 differs from this node's by +60 s"
-
-    def check(self):
-        self.sick.environment["CLOCK_SKEW"] = "60"
-        super().check()
-
-    @contextlib.contextmanager
-    def fault(self):
-        self.prometheus.stop()
-        self.sick.stop()
-        self.sick.start()
-        self.prometheus.start()
-        yield
-
-
-class LateReturn(SickNode):
-    """The node's backlog is rejected, and is replayed once Prometheus has an out-of-order window."""
-
-    def apply_faults(self):
-        require("all nodes are in the ring", self.is_whole)
-        self.prometheus.stop()
+    def assert_fault_is_tolerated(self, report=""):
+        """`corten cluster status` must print `report`."""
         time.sleep(FAULT_SECONDS)
-        self.sick.kill()
-        self.prometheus.start()
+        assert report in self.command(self.healthy[0], "cluster", "status", check=False).stdout
+        if "withdrawn" in report:
+            assert not self.sick.request("/-/ready", check=False).ok, "the withdrawn node is ready"
+        assert self.count_current_series() >= SERIES // 2
+
+
+@pytest.fixture
+def tier(testbed):
+    return SickTier(testbed)
+
+
+def test_full_disk(tier, testbed):
+    storage = tier.sick.storage
+    storage.mkdir()
+    run("mount", "-t", "tmpfs", "-o", "size=700m", "none", storage)
+    testbed.callback(run, "umount", "--lazy", storage)
+    with tier.scenario():
+        space = os.statvfs(storage)
+        with open(storage / "ballast", "wb") as file:
+            os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - (1 << 20))
+        tier.assert_fault_is_tolerated("node-2 has withdrawn from the ring: its WAL refuses writes")
+        (storage / "ballast").unlink()
+
+
+def test_slow_disk(tier):
+    with tier.scenario(), tier.injected("slow-disk", [tier.sick]):
+        tier.assert_fault_is_tolerated("node-2 has withdrawn from the ring: its disk takes")
+
+
+def test_blocked_peer_port(tier):
+    port = tier.sick.flags["cluster.peer-listen-addr"].split(":")[1]
+    with tier.scenario(), tier.injected(f"port-{port}", tier.healthy):
+        tier.assert_fault_is_tolerated("node-2 has withdrawn from the ring: other members cannot reach")
+
+
+def test_broken_egress(tier):
+    with tier.scenario(), tier.injected(f"port-{tier.prometheus.port}", [tier.sick]):
+        tier.assert_fault_is_tolerated()
+
+
+def test_hang(tier):
+    with tier.scenario():
+        tier.sick.send_signal(signal.SIGSTOP)
+        tier.assert_fault_is_tolerated("unreachable members: node-2")
+        tier.sick.send_signal(signal.SIGCONT)
+
+
+def test_crash(tier):
+    with tier.scenario():
+        tier.sick.kill()
+        tier.assert_fault_is_tolerated("unreachable members: node-2")
+        tier.sick.start()
+
+
+def test_skewed_clock(tier):
+    tier.sick.environment["CLOCK_SKEW"] = 60
+    with tier.scenario():
+        tier.stop_prometheus()
+        assert tier.sick.stop() == 0
+        tier.sick.start()
+        tier.prometheus.start()
+        tier.assert_fault_is_tolerated("the clock of node-2 differs from this node's by +60 s")
+
+
+def test_late_return(tier):
+    """The node's backlog is rejected, and is replayed once Prometheus has an out-of-order window."""
+    with tier.scenario():
+        tier.stop_prometheus()
+        time.sleep(FAULT_SECONDS)
+        tier.sick.kill()
+        tier.prometheus.start()
         time.sleep(60)
-        require("all series are current", lambda: len(self.query("count_over_time(written[10s])")) == SERIES)
+        wait_for(lambda: tier.count_current_series() == SERIES, "all series are current")
 
-        before = self.expected()
-        self.sick.start()
-        require("the backlog has left the queue", lambda: self.sick.metric("corten_queue_oldest_seconds{") < 10)
-        missing = missing_samples(self.prometheus, before, set())
-        assert missing["written"] > 0, "the node has returned in time"
-        print(f"missing before the replay: {missing}", flush=True)
+        before = tier.expected()
+        tier.sick.start()
+        wait_for(lambda: tier.sick.metric("corten_queue_oldest_seconds") < 10, "the backlog has left the queue")
+        assert tier.missing_samples(before)["written"] > 0, "the node has returned in time"
 
-        self.prometheus.stop()
-        (self.directory / "prometheus.yml").write_text("storage: {tsdb: {out_of_order_time_window: 1h}}")
-        self.prometheus.start()
-        replay = run_command(self.sick, "dead-letters", "replay", "--all")
-        assert replay.returncode == 0, replay.stderr
-
-
-if __name__ == "__main__":
-    scenarios = {scenario.__name__: scenario for scenario in SickNode.__subclasses__()}
-    for name in sys.argv[2:] or scenarios:
-        print(name, flush=True)
-        main(scenarios[name])
+        tier.stop_prometheus()
+        tier.prometheus.config.write_text("storage: {tsdb: {out_of_order_time_window: 1h}}")
+        tier.prometheus.start()
+        tier.command(tier.sick, "dead-letters", "replay", "--all")

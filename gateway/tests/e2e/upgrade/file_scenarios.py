@@ -3,14 +3,13 @@
 import gzip
 import os
 import re
-import subprocess
 from pathlib import Path
 
-from ports import free_ports
-from recording import Recording
-from tier import require
+from e2e.harness import REPOSITORY, run
+from e2e.prometheus.clients import wait_for
+from e2e.upgrade.recording import NO_DRAIN, Recording
 
-COLLECTOR_QUEUE = Path(__file__).resolve().parents[3] / "components/otelcol/shared/src/storage/queue_import/collector-0.158.gz"
+COLLECTOR_QUEUE = REPOSITORY / "gateway/components/otelcol/shared/src/storage/queue_import/collector-0.158.gz"
 MODULE = """declare "tail" {
 	argument "path" { }
 
@@ -42,19 +41,19 @@ def record_files(recording: Recording, path: Path) -> None:
     held.write_text("item:none/\nheld-deleted/\n0;\n")
     recording.derived.append("none/held-deleted/0")
 
-    file = recording.directory / "config.alloy"
+    file = recording.config
     configuration = file.read_text()
     file.write_text(re.sub(r'(?s)loki.source.file "numbered" \{.*?\}', "", configuration))
-    node = recording.start_node("recorded", *free_ports(1), "--storage.drain-timeout=0s")
-    require("the first lines arrive", lambda: recording.count_stored("none") == 12)
-    node.stop()
+    node = recording.start_node(NO_DRAIN)
+    wait_for(lambda: recording.count_stored("none") == 12, "the first lines arrive")
+    assert node.stop() == 0
     file.write_text(configuration)
     node.start()
     recording.require_valid_items()
     for log in logs:
         append_lines(recording, log, "down")
-    require("lines are queued", lambda: node.metric("corten_queue_items{") == 2 * len(logs))
-    require("the held lines are backed up", lambda: any(Path("recorded/held_lines").glob("*.json")))
+    wait_for(lambda: node.metric("corten_queue_items") == 2 * len(logs), "lines are queued")
+    wait_for(lambda: any(node.storage.glob("held_lines/*.json")), "the held lines are backed up")
 
     def write_unread_lines() -> None:
         held.unlink()
@@ -74,12 +73,12 @@ def record_modules(recording: Recording, path: Path) -> None:
     Path("repository/tail.alloy").write_text(MODULE)
     git = ["git", "-C", "repository", "-c", "user.name=Corten", "-c", "user.email=corten@example.invalid"]
     for arguments in (["init", "--initial-branch=main"], ["add", "."], ["commit", "--message=Add the module"]):
-        subprocess.check_call(git + arguments)
+        run(*git, *arguments, environment={"HOME": recording.directory})
 
     logs = ["http.log", "git.log"]
     for log in logs:
         append_lines(recording, log, "valid")
-    node = recording.start_node("recorded", *free_ports(1), PATH=os.defpath)
+    node = recording.start_node(PATH=os.defpath)
     recording.require_valid_items()
 
     def write_unread_lines() -> None:
@@ -93,14 +92,14 @@ def record_modules(recording: Recording, path: Path) -> None:
 
 def record_labels(recording: Recording, path: Path) -> None:
     """Records a converted client whose label differs from the generated one."""
-    file = recording.directory / "config.alloy"
+    file = recording.config
     configuration = file.read_text()
     file.write_text(re.sub(r"(?s)  - url: http://added.*?(?=  - url)", "", configuration))
     append_lines(recording, "promtail.log", "down", "kept")
-    flags = ("--config.format=promtail", "--config.extra-args=-config.expand-env", "--storage.drain-timeout=0s")
-    node = recording.start_node("recorded", *free_ports(1), *flags)
-    require("lines are queued", lambda: node.metric("corten_queue_items{") == 2)
-    node.stop()
+    flags = {"config.format": "promtail", "config.extra-args": "-config.expand-env", **NO_DRAIN}
+    node = recording.start_node(flags)
+    wait_for(lambda: node.metric("corten_queue_items") == 2, "lines are queued")
+    assert node.stop() == 0
     file.write_text(configuration)
     node.start()
     with recording.finish(node, path) as archive:
@@ -115,8 +114,8 @@ def record_import(recording: Recording, path: Path) -> None:
     recording.derived += [f"a/{number:02}" for number in range(100)]
     Path("collector").mkdir()
     Path("collector/exporter_otlphttp__logs").write_bytes(queue)
-    node = recording.start_node("recorded", *free_ports(1))
-    require("the queue is full", lambda: node.metric("corten_queue_items{") == 150)
+    node = recording.start_node()
+    wait_for(lambda: node.metric("corten_queue_items") == 150, "the queue is full")
     with recording.finish(node, path) as archive:
         recording.add_storage(archive)
         recording.add_files(archive, "collector/*")

@@ -10,10 +10,11 @@ import time
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from ports import free_ports
-from queue_scenarios import queue_for_endpoints
-from recording import Recording
-from tier import Server, require
+
+from e2e.harness import Node
+from e2e.prometheus.clients import wait_for
+from e2e.upgrade.queue_scenarios import queue_for_endpoints
+from e2e.upgrade.recording import Recording
 
 
 def read_commit(broker, topic, partition):
@@ -26,8 +27,7 @@ def read_commit(broker, topic, partition):
     # The correlation ID, the number of topics, the topic, the number of partitions and the partition come first.
     entry = response[4 + 4 + len(name) + 4 + 4 :]
     offset, length = struct.unpack_from(">qh", entry)
-    if entry[-2:] != bytes(2):
-        raise SystemExit(f"failed to read the commit of {topic}: {response!r}")
+    assert entry[-2:] == bytes(2), f"failed to read the commit of {topic}: {response!r}"
     return {"offset": offset, "metadata": entry[10 : 10 + max(length, 0)].decode()} if offset >= 0 else None
 
 
@@ -73,22 +73,22 @@ class MockBroker:
         return json.dumps(topics)
 
 
-def start_with_topics(recording: Recording, broker: MockBroker, destinations: int) -> Server:
-    node = recording.start_node("recorded", *free_ports(1), BROKER=broker.address)
+def start_with_topics(recording: Recording, broker: MockBroker, destinations: int) -> Node:
+    node = recording.start_node(BROKER=broker.address)
 
     def logged_topics() -> set[str]:
-        return set(re.findall(r"destination=\S+ topic=(\S+)", node.log.read_text()))
+        return set(re.findall(r"destination=\S+ topic=(\S+)", node.output()))
 
     def count_readers() -> int:
-        return node.log.read_text().rpartition("starting Corten")[2].count("partitions=")
+        return node.output().rpartition("starting Corten")[2].count("partitions=")
 
-    require("the node logs the topics of its destinations", lambda: len(logged_topics()) == destinations)
+    wait_for(lambda: len(logged_topics()) == destinations, "the node logs the topics of its destinations")
     for topic in logged_topics():
         broker.create_topic(topic)
         broker.create_topic(f"{topic}-held")
-    node.stop()
+    assert node.stop() == 0
     node.start()
-    require("the node reads its topics", lambda: count_readers() >= destinations)
+    wait_for(lambda: count_readers() >= destinations, "the node reads its topics")
     return node
 
 
@@ -128,17 +128,15 @@ def record_consumer(recording: Recording, path: Path) -> None:
         return commit["offset"] if commit else 0
 
     produce("valid")
-    node = recording.start_node("recorded", *free_ports(1), BROKER=broker.address)
+    node = recording.start_node(BROKER=broker.address)
     recording.require_valid_items()
-    require("the group has a commit", lambda: read_offset() == 2)
+    wait_for(lambda: read_offset() == 2, "the group has a commit")
     time.sleep(8)
     produce("down")
-    while not node.metric("corten_queue_items{"):
-        time.sleep(0.005)
+    wait_for(lambda: node.metric("corten_queue_items"), "the lines are queued", interval=0.005)
 
     def produce_unread() -> None:
-        if read_offset() != 2:
-            raise SystemExit(f"the node committed its position before it was killed; record {path.name} again")
+        assert read_offset() == 2, f"the node committed its position before it was killed; record {path.name} again"
         produce("unread")
 
     with recording.finish(node, path, produce_unread, settle_seconds=0) as archive:

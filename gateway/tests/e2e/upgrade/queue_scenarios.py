@@ -3,17 +3,16 @@
 import base64
 import gzip
 import json
-import subprocess
 import time
 from pathlib import Path
 
-from ports import free_ports
-from recording import Recording, build_request, encode_series
-from tier import Server, get, require
-from wire import field, label, snappy
+from e2e.harness import Node, run
+from e2e.harness.wire import field, label
+from e2e.prometheus.clients import wait_for, write_request
+from e2e.upgrade.recording import NO_DRAIN, Recording, build_request, encode_series
 
 # The tests use the same window, so that the hashes do not expire.
-DEDUPLICATION = "--storage.deduplication-window=876000h"
+DEDUPLICATION = {"storage.deduplication-window": "876000h"}
 
 LOKI_SOURCE = """
 loki.source.api "in" {
@@ -39,21 +38,20 @@ def build_batch(recording: Recording, protocol: str, source: str, count: int) ->
     return build_request(protocol, [(source, number) for number in range(count)])
 
 
-def queue_replicas(recording: Recording, node: Server) -> None:
+def queue_replicas(recording: Recording, node: Node) -> None:
     """Queues alternating requests of the two replicas of an HA pair."""
-    headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
     for number in range(3):
         for replica in "ab":
             source = f"none/write-replica_{replica}"
             labels = label("cluster", "main") + label("__replica__", replica)
             series = encode_series("load", source, number, 1_767_225_600_000 + number, labels)
-            recording.post(node, "write", None, ("/api/v1/metrics/write", headers, snappy(series)))
+            recording.post(node, "write", None, write_request(series))
             recording.sent[source] += 1
 
 
 def record_queues(recording: Recording, path: Path) -> None:
     """Records compressed records, HA replicas, a local tenant, a capped dead letter, request hashes and the ledger."""
-    node = recording.start_node("recorded", *free_ports(1), DEDUPLICATION)
+    node = recording.start_node(DEDUPLICATION)
 
     # Corten compresses a large record that it has converted, and stores a compressed request as it arrived.
     recording.post(node, "logs", "compressed", build_batch(recording, "logs", "compressed/logs-snappy", 100))
@@ -70,9 +68,9 @@ def record_queues(recording: Recording, path: Path) -> None:
     recording.save_request("repeated", "login", (url, headers, body))
 
     recording.post(node, "logs", "partial", build_batch(recording, "logs", "partial/logs-capped", 20))
-    require("the dead letter is stored", lambda: recording.dead_letters(node))
+    wait_for(lambda: recording.dead_letters(node), "the dead letter is stored")
 
-    rows = get(node.port, "/metrics").splitlines()
+    rows = node.request("/metrics").text.splitlines()
     accepted = [row for row in rows if row.startswith("corten_ledger_items_total{") and '"accepted"' in row]
     with recording.finish(node, path) as archive:
         archive.writestr("ledger.json", json.dumps(accepted))
@@ -81,29 +79,29 @@ def record_queues(recording: Recording, path: Path) -> None:
 
 def record_paused(recording: Recording, path: Path) -> None:
     """Records a paused queue and an orphaned one."""
-    file = recording.directory / "config.alloy"
+    file = recording.config
     outputs = file.read_text()
     file.write_text(outputs + LOKI_SOURCE.replace("LABEL", "removed") + REMOVED_DESTINATION)
-    node = recording.start_node("recorded", *free_ports(1), "--storage.drain-timeout=0s")
+    node = recording.start_node(NO_DRAIN)
     recording.send(node, "orphaned", ["loki-down"])
-    node.stop()
+    assert node.stop() == 0
 
     file.write_text(outputs + LOKI_SOURCE.replace("LABEL", "out"))
     node.start()
     recording.send(node, "paused", ["loki-down"])
-    subprocess.check_call([recording.corten, "queue", "pause", "loki.write.out", f"--server=127.0.0.1:{node.port}"])
+    run(node.binary, "queue", "pause", "loki.write.out", f"--server={node.address}")
     with recording.finish(node, path) as archive:
         recording.add_storage(archive)
 
 
-def queue_for_endpoints(recording: Recording, node: Server) -> None:
+def queue_for_endpoints(recording: Recording, node: Node) -> None:
     recording.send(node, "none", ["write-east", "write-west"])
     recording.sent["none/write-east_relabeled"] = recording.sent.pop("none/write-east")
 
 
 def record_endpoints(recording: Recording, path: Path) -> None:
     """Records a list of endpoints, and samples that have passed their rules."""
-    node = recording.start_node("recorded", *free_ports(1))
+    node = recording.start_node()
     queue_for_endpoints(recording, node)
     with recording.finish(node, path) as archive:
         recording.add_storage(archive)
@@ -116,14 +114,12 @@ def encode_logs(lines: list[str]) -> bytes:
 
 def record_checkpoint(recording: Recording, path: Path) -> None:
     """Records a backlog that has moved from the segments to RocksDB, after a clean shutdown."""
-    flags = ("--storage.drain-timeout=0s", "--memory.budget=32MiB")
-    node = recording.start_node("recorded", *free_ports(1), *flags)
-    store = recording.directory / "recorded/store"
-    while not any(store.glob("*.sst")):
+    node = recording.start_node({**NO_DRAIN, "memory.budget": "32MiB"})
+    while not any(node.storage.glob("store/*.sst")):
         for tenant in ("first", "second"):
             lines = [line.ljust(64 << 10) for line in recording.number_items(f"{tenant}/logs-down")]
             request = ("/v1/logs", {"Content-Type": "application/x-protobuf"}, encode_logs(lines))
             recording.post(node, "logs", tenant, request)
         time.sleep(0.1)
-    with recording.finish(node, path, stop=Server.stop) as archive:
+    with recording.finish(node, path, is_graceful=True) as archive:
         recording.add_storage(archive)

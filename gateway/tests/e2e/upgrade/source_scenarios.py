@@ -11,10 +11,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from file_scenarios import append_lines
-from ports import free_ports
-from recording import Recording, build_otlp
-from tier import require
+from e2e.prometheus.clients import wait_for
+from e2e.upgrade.file_scenarios import append_lines
+from e2e.upgrade.recording import Recording, build_otlp
 
 # All entries of a source have the same time, so only the count in a position separates the delivered ones from the rest.
 TIME = "2026-01-01T00:00:00.000000001Z"
@@ -151,8 +150,8 @@ def record_sources(recording: Recording, path: Path) -> None:
     data.add("valid")
     data.serve_pods(build_pod("web", "first"))
     endpoints = dict.fromkeys(("AWS_ENDPOINT_URL_CLOUDWATCH_LOGS", "AWS_ENDPOINT_URL_STS"), recording.api.url)
-    node = recording.start_node("recorded", *free_ports(1), PATH=f"journal:{os.defpath}", **AWS_ENVIRONMENT, **endpoints)
-    require("the source requests a range of the zone", data.list_ranges)
+    node = recording.start_node(PATH=f"journal:{os.defpath}", **AWS_ENVIRONMENT, **endpoints)
+    wait_for(data.list_ranges, "the source requests a range of the zone")
     data.serve_last_range("valid")
     recording.require_valid_items()
 

@@ -4,14 +4,13 @@ import base64
 import hashlib
 import json
 import signal
-import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
-from ports import free_ports
-from recording import Recording, build_request
-from tier import get, require
+from e2e.harness import run
+from e2e.prometheus.clients import json_request, resource, wait_for
+from e2e.upgrade.recording import Recording, build_request
 
 Request = tuple[str, dict[str, str], bytes]
 
@@ -21,7 +20,7 @@ START_NANOSECONDS = 1_767_225_600 * 10**9
 
 
 def build_json(path: str, tenant: str, body: object) -> Request:
-    return path, {"Content-Type": "application/json", "X-Scope-OrgID": tenant}, json.dumps(body).encode()
+    return json_request(path, body, {"X-Scope-OrgID": tenant})
 
 
 def make_id(text: str, length: int) -> str:
@@ -35,18 +34,14 @@ def build_span(trace: str, name: str, parent: str | None = "root", **more: objec
 
 def build_traces(tenant: str, spans_by_service: dict[str, list[dict[str, Any]]]) -> Request:
     resources = [
-        {
-            "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]},
-            "scopeSpans": [{"spans": spans}],
-        }
-        for service, spans in spans_by_service.items()
+        {"resource": resource(service), "scopeSpans": [{"spans": spans}]} for service, spans in spans_by_service.items()
     ]
     return build_json("/v1/traces", tenant, {"resourceSpans": resources})
 
 
 def record_sampler(recording: Recording, path: Path) -> None:
     """Records undecided traces, and the decision for a trace whose late span no policy would sample."""
-    node = recording.start_node("recorded", *free_ports(1))
+    node = recording.start_node()
     [root] = recording.number_items("sampler/traces-valid", 1)
     [failed, succeeded] = recording.number_items("sampler/traces-undecided")
     spans = [
@@ -66,15 +61,14 @@ def record_sampler(recording: Recording, path: Path) -> None:
 
 def record_outgoing(recording: Recording, path: Path) -> None:
     """Records spans that wait for a frozen owner."""
-    admins = free_ports(2)
-    node, owner = (recording.start_member(name, admin, admins[0]) for name, admin in zip(("recorded", "owner"), admins))
+    node, owner = (member.start() for member in recording.create_members("recorded", "owner"))
 
     def is_forwarding() -> float:
         recording.post(node, "traces", None, build_traces("sampler", {"shop": [build_span(str(time.time()), "probe")]}))
         return node.metric("corten_cluster_forwarded_items_total")
 
-    require("the node forwards spans", is_forwarding)
-    owner.process.send_signal(signal.SIGSTOP)
+    wait_for(is_forwarding, "the node forwards spans")
+    owner.send_signal(signal.SIGSTOP)
     spans = [build_span(name, name, status=ERROR) for name in recording.number_items("sampler/traces-outgoing", 16)]
     recording.post(node, "traces", None, build_traces("sampler", {"shop": spans}))
     with recording.finish(node, path, settle_seconds=1) as archive:
@@ -91,7 +85,7 @@ def build_metric(name: str, kind: str, *values: int) -> Request:
 
 def record_stateful(recording: Recording, path: Path) -> None:
     """Records a baseline, and the input of interval, span connectors, multiline and aggregation."""
-    node = recording.start_node("recorded", *free_ports(1))
+    node = recording.start_node()
 
     recording.post(node, "metrics", None, build_metric("delta", "sum", 100))
     recording.save_request("next total", "metrics", build_metric("delta", "sum", 107))
@@ -121,13 +115,13 @@ def encode_url_safe(data: bytes) -> str:
 
 def issue_token(recording: Recording, tenant: str) -> str:
     """Publishes a new signing key, and returns a token that is valid until the year 2200."""
-    subprocess.check_call(["openssl", "genpkey", "-algorithm", "ed25519", "-out", "issuer.pem"])
-    public = subprocess.check_output(["openssl", "pkey", "-in", "issuer.pem", "-pubout", "-outform", "DER"])[-32:]
+    run("openssl", "genpkey", "-algorithm", "ed25519", "-out", "issuer.pem")
+    public = run("openssl", "pkey", "-in", "issuer.pem", "-pubout", "-outform", "DER", text=False).stdout[-32:]
     recording.api.serve(["/keys"], {"keys": [{"kty": "OKP", "crv": "Ed25519", "x": encode_url_safe(public)}]})
     claims = {"iss": "http://issuer.invalid", "aud": "corten", "sub": tenant, "exp": 7_258_118_400}
     signed = ".".join(encode_url_safe(json.dumps(part).encode()) for part in ({"alg": "EdDSA", "typ": "JWT"}, claims))
     Path("claims").write_text(signed)
-    signature = subprocess.check_output(["openssl", "pkeyutl", "-sign", "-rawin", "-inkey", "issuer.pem", "-in", "claims"])
+    signature = run("openssl", "pkeyutl", "-sign", "-rawin", "-inkey", "issuer.pem", "-in", "claims", text=False).stdout
     return f"{signed}.{encode_url_safe(signature)}"
 
 
@@ -136,7 +130,7 @@ def record_tenants(recording: Recording, path: Path) -> None:
     overrides = Path("overrides.yaml")
     overrides.write_text("overrides:\n  limited:\n    active_streams: 1\n")
     token = issue_token(recording, "limited")
-    node = recording.start_node("recorded", *free_ports(1))
+    node = recording.start_node()
 
     def build_lines(source: str, numbers: range) -> Request:
         url, headers, body = build_request("loki", [(source, number) for number in numbers])
@@ -146,7 +140,7 @@ def record_tenants(recording: Recording, path: Path) -> None:
     recording.sent["limited/loki-valid"] = 4
     recording.save_request("first stream", "loki", build_lines("limited/loki-valid", range(3, 4)))
     recording.save_request("second stream", "loki", build_lines("limited/loki-excess", range(1)))
-    usage = json.loads(get(node.port, "/api/v0/tenants"))
+    usage = node.request("/api/v0/tenants").json()
 
     # Usage is saved every ten seconds.
     with recording.finish(node, path, lambda: overrides.write_text("overrides: [\n"), settle_seconds=15) as archive:

@@ -2,57 +2,47 @@
 
 Prometheus has no out-of-order window, so old and new nodes must wait for each other's backlogs. That includes an
 old node that hangs until the new ones have taken over its series.
-
-Usage: order.py PATH_OF_CORTEN PATH_OF_OLD_CORTEN
 """
 
-import itertools
 import signal
-import sys
 
-from tier import Server, Tier, main, require
+import pytest
+
+from e2e.prometheus.clients import wait_for
+from e2e.prometheus.tier import Tier
+
+pytestmark = [pytest.mark.suite("upgrade", part="upgrade"), pytest.mark.needs("prometheus")]
 
 
-class MixedTier(Tier):
-    def __init__(self, corten, directory):
-        super().__init__(sys.argv[2], directory)
-        self.new = corten
+def freeze_last_node(tier):
+    *others, node = tier.nodes
+    # A client that waited for the frozen node would send no sample to its successors.
+    tier.send_to(others)
+    tier.wait_for_new_samples()
+    tier.stop_prometheus()
+    node.send_signal(signal.SIGSTOP)
+    for target, count in enumerate(tier.targets.scrapes):
+        tier.interrupted |= {("scraped", target, count - 1), ("scraped", target, count)}
+    wait_for(lambda: others[0].metric("corten_cluster_ring_members") == 2, "the node has left the ring")
+    tier.wait_for_new_samples()
+    node.send_signal(signal.SIGCONT)
+    wait_for(lambda: others[0].metric("corten_cluster_ring_members") == 3, "the node has returned")
+    tier.wait_for_new_samples()
+    tier.prometheus.start()
 
-    def restart(self, node, binary):
-        node.stop()
-        self.wait_for_new_samples()
-        node.command[0] = binary
-        node.start()
-        self.wait_for_new_samples()
 
-    def freeze(self, node: Server) -> None:
-        # A client that waited for the frozen node would send no sample to its successors.
-        for client, variable in zip(self.clients.values(), ["WRITE_PORT", "OTLP_PORT"]):
-            client.ports = itertools.cycle([other.environment[variable] for other in self.nodes if other is not node])
-        self.wait_for_new_samples()
-        self.prometheus.stop()
-        node.process.send_signal(signal.SIGSTOP)
-        for target, count in enumerate(self.targets.scrapes):
-            self.interrupted |= {("scraped", target, count - 1), ("scraped", target, count)}
-        require("the node has left the ring", lambda: self.nodes[0].metric("corten_cluster_ring_members") == 2)
-        self.wait_for_new_samples()
-        node.process.send_signal(signal.SIGCONT)
-        require("the node has returned", lambda: self.nodes[0].metric("corten_cluster_ring_members") == 3)
-        self.wait_for_new_samples()
-        self.prometheus.start()
-
-    def apply_faults(self):
-        for node in self.nodes:
-            self.wait_for_new_samples()
-            self.prometheus.stop()
-            self.wait_for_new_samples()
-            self.restart(node, self.new)
-            self.prometheus.start()
+def test_mixed_versions_keep_samples_in_order(testbed, corten, released):
+    tier = Tier(testbed, binary=released)
+    with tier.under_load():
+        for node in tier.nodes:
+            tier.wait_for_new_samples()
+            tier.stop_prometheus()
+            tier.wait_for_new_samples()
+            tier.restart(node, corten)
+            tier.wait_for_new_samples()
+            tier.prometheus.start()
             for _ in range(8):
-                self.wait_for_new_samples()
-            if node is self.nodes[1]:
-                self.freeze(self.nodes[2])
-
-
-if __name__ == "__main__":
-    main(MixedTier)
+                tier.wait_for_new_samples()
+            if node is tier.nodes[1]:
+                freeze_last_node(tier)
+    tier.assert_all_stored()

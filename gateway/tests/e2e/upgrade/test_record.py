@@ -3,58 +3,52 @@
 Each tenant is brought into one state of delivery, and the process is then killed.
 Aggregation windows close, and Cloudflare is polled, only on a host whose clock is later than that of the recording.
 
-Needs the `confluent-kafka` package, git and openssl. DIRECTORY has the configuration files, and gets the archives.
-Usage: PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 record.py PATH_OF_CORTEN DIRECTORY [ARCHIVE...]
+`ARGS=DIRECTORY` has the configuration files, and gets the archives. `CORTEN=PATH` is the binary of the release, and
+`TESTS=wal.zip` selects an archive.
 """
 
-import contextlib
-import http.server
 import json
-import subprocess
-import sys
-import threading
 from pathlib import Path
 
-import file_scenarios
-import kafka_scenarios
-import queue_scenarios
-import source_scenarios
-import state_scenarios
-from ports import free_ports
-from recording import BackendHandler, Recording
-from tier import require
-from wire import field
+import pytest
+
+from e2e.harness import Response, run
+from e2e.harness.wire import field
+from e2e.prometheus.clients import wait_for
+from e2e.upgrade import (
+    file_scenarios,
+    kafka_scenarios,
+    queue_scenarios,
+    source_scenarios,
+    state_scenarios,
+)
+from e2e.upgrade.recording import Recording
+
+pytestmark = [
+    pytest.mark.suite("record-release"),
+    pytest.mark.manual("Records the stored data of a release."),
+    pytest.mark.needs("git", "openssl"),
+]
 
 MOVING_SERIES = [f"write-{number}" for number in range(8)]
 
 
-class FleetHandler(BackendHandler):
-    def do_POST(self):
-        self.rfile.read(int(self.headers["Content-Length"]))
-        body = field(1, self.server.configuration) if self.path.endswith("/GetConfig") else b""
-        self.send_response(200)
-        self.send_header("Content-Type", "application/proto")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-
 def record_wal(recording, path):
-    admins = free_ports(2)
+    departing, node = recording.create_members("departing", "recorded")
 
     # The series that move to the new node wait for the backlog of the old one, which it then inherits.
-    departing = recording.start_member("departing", admins[0], admins[0])
+    departing.start()
     recording.send(departing, "moved", MOVING_SERIES)
     recording.send(departing, "moved", ["loki-down"])
-    node = recording.start_member("recorded", admins[1], admins[0])
+    node.start()
 
     def has_waiting_series():
         recording.send(node, "moved", MOVING_SERIES, 1)
-        return node.metric("corten_queue_waiting_items{")
+        return node.metric("corten_queue_waiting_items")
 
-    require("series wait for the other node", has_waiting_series)
-    subprocess.check_call([recording.corten, "cluster", "decommission", f"--server=http://127.0.0.1:{departing.port}"])
-    departing.stop()
+    wait_for(has_waiting_series, "series wait for the other node")
+    run(node.binary, "cluster", "decommission", f"--server={departing.url}")
+    assert departing.stop() == 0
     recording.send(node, "moved", MOVING_SERIES)
     recording.send(node, "moved", ["loki-down"])
 
@@ -71,19 +65,20 @@ def record_wal(recording, path):
 
 def record_members(recording, path):
     """Records one of three members."""
-    admins = free_ports(3)
-    node, *_ = [recording.start_member(name, admin, admins[0]) for name, admin in zip(("recorded", "second", "third"), admins)]
-    saved = recording.directory / "recorded/cluster-epoch.json"
-    require("the members are saved", lambda: saved.exists() and len(json.loads(saved.read_text())["roster"]["voters"]) == 2)
+    node, *_ = [member.start() for member in recording.create_members("recorded", "second", "third")]
+    saved = node.storage / "cluster-epoch.json"
+    wait_for(lambda: len(json.loads(saved.read_text())["roster"]["voters"]) == 2, "the members are saved")
     with recording.finish(node, path) as archive:
         recording.add_storage(archive)
 
 
 def record_agent(recording, path):
     """Records file positions and the fleet cache. Each log has delivered, queued and unread lines."""
-    fleet = http.server.ThreadingHTTPServer(("127.0.0.1", 0), FleetHandler)
-    fleet.configuration = path.with_name("fleet.alloy").read_bytes()
-    threading.Thread(target=fleet.serve_forever, daemon=True).start()
+
+    def serve_configuration(request):
+        body = field(1, path.with_name("fleet.alloy").read_bytes()) if request.path.endswith("/GetConfig") else b""
+        return Response(200, body, {"Content-Type": "application/proto"})
+
     logs = recording.directory / "logs"
     logs.mkdir()
     names = [f"{reader}_{kind}" for reader in ("loki", "filelog", "fleet") for kind in ("appended", "rotated")]
@@ -103,13 +98,13 @@ def record_agent(recording, path):
         return recording.count_stored("agent") == recording.sent.total()
 
     write_lines("valid")
-    node = recording.start_node("recorded", *free_ports(1), FLEET_SERVER=f"http://127.0.0.1:{fleet.server_port}")
-    require("the first files are delivered", is_delivered)
+    node = recording.start_node(FLEET_SERVER=recording.testbed.backend(serve_configuration).url)
+    wait_for(is_delivered, "the first files are delivered")
     rotate("20260101")
     write_lines("valid")
-    require("the second files are delivered", is_delivered)
+    wait_for(is_delivered, "the second files are delivered")
     write_lines("down")
-    require("lines are queued", lambda: node.metric("corten_queue_items{") == 50 * len(names))
+    wait_for(lambda: node.metric("corten_queue_items") == 50 * len(names), "lines are queued")
 
     def write_unread_lines():
         write_lines("unread")
@@ -121,35 +116,33 @@ def record_agent(recording, path):
         recording.add_files(archive, "logs/*")
 
 
-def main():
-    corten, directory = (Path(argument).resolve() for argument in sys.argv[1:3])
-    archives = {
-        "wal.zip": (record_wal, ["config.alloy"]),
-        "kafka.zip": (kafka_scenarios.record_kafka, ["config.alloy", "kafka_log.alloy"]),
-        "members.zip": (record_members, ["config.alloy"]),
-        "agent.zip": (record_agent, ["agent.alloy"]),
-        "queues.zip": (queue_scenarios.record_queues, ["queues.alloy", "outputs.alloy"]),
-        "paused.zip": (queue_scenarios.record_paused, ["outputs.alloy"]),
-        "endpoints.zip": (queue_scenarios.record_endpoints, ["endpoints.alloy"]),
-        "checkpoint.zip": (queue_scenarios.record_checkpoint, ["checkpoint.alloy", "outputs.alloy"]),
-        "kafka_endpoints.zip": (kafka_scenarios.record_kafka_endpoints, ["endpoints.alloy", "kafka_log.alloy"]),
-        "consumer.zip": (kafka_scenarios.record_consumer, ["consumer.alloy", "outputs.alloy"]),
-        "sampler.zip": (state_scenarios.record_sampler, ["sampler.alloy", "outputs.alloy"]),
-        "outgoing.zip": (state_scenarios.record_outgoing, ["sampler.alloy", "outputs.alloy"]),
-        "stateful.zip": (state_scenarios.record_stateful, ["stateful.alloy", "outputs.alloy"]),
-        "tenants.zip": (state_scenarios.record_tenants, ["tenants.alloy", "outputs.alloy"]),
-        "files.zip": (file_scenarios.record_files, ["files.alloy", "outputs.alloy"]),
-        "modules.zip": (file_scenarios.record_modules, ["modules.alloy", "outputs.alloy"]),
-        "labels.zip": (file_scenarios.record_labels, ["promtail.yaml"]),
-        "import.zip": (file_scenarios.record_import, ["import.alloy"]),
-        "sources.zip": (source_scenarios.record_sources, ["sources.alloy", "outputs.alloy"]),
-    }
-    for name in sys.argv[3:] or archives:
-        record, files = archives[name]
-        configuration = "".join((directory / file).read_text() for file in files)
-        with contextlib.ExitStack() as stack:
-            record(Recording(stack, corten, configuration), directory / name)
+ARCHIVES = {
+    "wal.zip": (record_wal, ["config.alloy"]),
+    "kafka.zip": (kafka_scenarios.record_kafka, ["config.alloy", "kafka_log.alloy"]),
+    "members.zip": (record_members, ["config.alloy"]),
+    "agent.zip": (record_agent, ["agent.alloy"]),
+    "queues.zip": (queue_scenarios.record_queues, ["queues.alloy", "outputs.alloy"]),
+    "paused.zip": (queue_scenarios.record_paused, ["outputs.alloy"]),
+    "endpoints.zip": (queue_scenarios.record_endpoints, ["endpoints.alloy"]),
+    "checkpoint.zip": (queue_scenarios.record_checkpoint, ["checkpoint.alloy", "outputs.alloy"]),
+    "kafka_endpoints.zip": (kafka_scenarios.record_kafka_endpoints, ["endpoints.alloy", "kafka_log.alloy"]),
+    "consumer.zip": (kafka_scenarios.record_consumer, ["consumer.alloy", "outputs.alloy"]),
+    "sampler.zip": (state_scenarios.record_sampler, ["sampler.alloy", "outputs.alloy"]),
+    "outgoing.zip": (state_scenarios.record_outgoing, ["sampler.alloy", "outputs.alloy"]),
+    "stateful.zip": (state_scenarios.record_stateful, ["stateful.alloy", "outputs.alloy"]),
+    "tenants.zip": (state_scenarios.record_tenants, ["tenants.alloy", "outputs.alloy"]),
+    "files.zip": (file_scenarios.record_files, ["files.alloy", "outputs.alloy"]),
+    "modules.zip": (file_scenarios.record_modules, ["modules.alloy", "outputs.alloy"]),
+    "labels.zip": (file_scenarios.record_labels, ["promtail.yaml"]),
+    "import.zip": (file_scenarios.record_import, ["import.alloy"]),
+    "sources.zip": (source_scenarios.record_sources, ["sources.alloy", "outputs.alloy"]),
+}
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("archive", ARCHIVES)
+def test_record(archive, testbed, arguments):
+    assert len(arguments) == 1, "set ARGS to the release's directory in gateway/tests/runtime/storage/releases"
+    directory = Path(arguments[0]).resolve()
+    record, files = ARCHIVES[archive]
+    configuration = "".join((directory / file).read_text() for file in files)
+    record(Recording(testbed, configuration), directory / archive)

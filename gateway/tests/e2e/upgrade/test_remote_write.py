@@ -2,160 +2,97 @@
 
 The backend is down during most of both rollouts. It has no out-of-order window, and must end up
 with exactly the samples that the sender has in its own database.
-
-Usage: remote_write.py PATH_OF_CORTEN PATH_OF_OLD_CORTEN PATH_OF_PROMETHEUS_3
+`OLD=PATH` is an existing binary of the last release.
 """
 
-import http.client
-import http.server
 import itertools
-import json
-import sys
-import threading
 import time
-import urllib.parse
 
-from ports import free_ports
-from tier import (
-    CONFIGURATION,
-    SERIES,
-    TIMEOUT,
-    Server,
-    Tier,
-    get,
-    main,
-    require,
-    wait_until,
-)
+import pytest
+
+from e2e.harness import Response, http
+from e2e.harness.programs import PROMETHEUS_3
+from e2e.prometheus.clients import TIMEOUT, wait_for
+from e2e.prometheus.prometheus_server import Prometheus
+from e2e.prometheus.tier import CONFIGURATION, Tier
+
+pytestmark = [pytest.mark.suite("remote-write-upgrade", part="upgrade"), pytest.mark.needs(PROMETHEUS_3)]
 
 RECEIVER = "prometheus.receive_http.in"
 BY_TARGET = ["cluster", "instance", "job"]
 
 
-class LoadBalancer(http.server.ThreadingHTTPServer):
-    """Sends each request to the next node."""
+class WrittenTier(Tier):
+    """Prometheus 3 scrapes the targets, and a load balancer sends each of its requests to the next node."""
 
-    def __init__(self, ports):
-        super().__init__(("127.0.0.1", 0), ForwardingHandler)
-        self.ports, self.acknowledged = itertools.cycle(ports), 0
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+    def __init__(self, testbed, released):
+        receiver, *_, destination = CONFIGURATION.split("\n\n")
+        options = {"prometheus": PROMETHEUS_3.path, "binary": released, "flags": {"cluster.balance-interval": "2s"}}
+        super().__init__(testbed, config=f"{receiver}\n{destination}", **options)
+        self.upstreams, self.acknowledged = itertools.cycle(self.nodes), 0
+        remote_write = {
+            "url": f"{testbed.backend(self.forward, keep_requests=False).url}/api/v1/metrics/write",
+            "queue_config": {"batch_send_deadline": "250ms", "min_shards": 2, "max_backoff": "1s"},
+        }
+        targets = [{"targets": [labels["__address__"]], "labels": labels} for labels in self.targets.labels]
+        job = {"job_name": "apps", "scrape_interval": "1s", "static_configs": targets}
+        config = {"scrape_configs": [job], "remote_write": [remote_write]}
+        self.sender = Prometheus(testbed, config, binary=PROMETHEUS_3.path, name="sender", start=False)
 
-
-class ForwardingHandler(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        node = http.client.HTTPConnection("127.0.0.1", next(self.server.ports), timeout=TIMEOUT)
+    def forward(self, request):
+        url = f"http://127.0.0.1:{next(self.upstreams).ports['write']}{request.target}"
         try:
-            node.request("POST", self.path, body, dict(self.headers))
-            status = node.getresponse().status
-        except (OSError, http.client.HTTPException):
+            status = http(url, request.body, headers=dict(request.headers), check=False, timeout=TIMEOUT).status_code
+        except OSError:
             status = 502
-        finally:
-            node.close()
-        self.server.acknowledged += status == 204
-        self.send_response(status)
-        self.end_headers()
+        self.acknowledged += status == 204
+        return Response(status)
 
-    def log_message(self, *_):
-        pass
+    def wait_for_new_samples(self):
+        goal = self.acknowledged + 12
+        wait_for(lambda: self.acknowledged >= goal, "the cluster accepts samples")
+
+    def restart(self, node, binary):
+        def has_key(member):
+            return member.request("/api/v0/cluster").json()["routingKeys"].get(RECEIVER) == BY_TARGET
+
+        super().restart(node, binary)
+        self.wait_for_ring()
+        wait_for(lambda: all(map(has_key, self.nodes)), f"the nodes of both versions route by {BY_TARGET}")
+        self.wait_for_new_samples()
 
 
 def stored_samples(prometheus, until):
     """The labels, time and value of every scraped sample up to a time."""
-    query = urllib.parse.urlencode({"query": '{job="apps"}[1h]', "time": until})
-    result = json.loads(get(prometheus.port, f"/api/v1/query?{query}"))["data"]["result"]
+    result = prometheus.query('{job="apps"}[1h]', until)
     return {(*sorted(series["metric"].items()), *sample) for series in result for sample in series["values"]}
 
 
-class WrittenTier(Tier):
-    def __init__(self, corten, directory):
-        self.new, self.old, prometheus = corten, *sys.argv[2:4]
-        super().__init__(self.old, directory)
-        blocks = CONFIGURATION.split("\n\n")
-        (directory / "config.alloy").write_text(blocks[0] + "\n" + blocks[-1])
-        for node in self.nodes:
-            node.command.append("--cluster.balance-interval=2s")
-        self.prometheus.command[0] = prometheus
-        self.balancer = LoadBalancer([int(node.environment["WRITE_PORT"]) for node in self.nodes])
+def test_prometheus_loses_no_sample(testbed, corten, released):
+    tier = WrittenTier(testbed, released)
+    first, second, third = tier.nodes
+    sender, backend = tier.sender, tier.prometheus
+    tier.start()
+    sender.start()
+    tier.wait_for_new_samples()
+    tier.restart(first, corten)
+    tier.stop_prometheus()
+    tier.restart(second, corten)
+    tier.restart(third, corten)
+    tier.restart(first, released)
+    backend.start()
+    tier.restart(second, released)
+    tier.restart(third, released)
 
-        address = f"127.0.0.1:{self.targets.server_port}"
-        targets = [{"targets": [address], "labels": {"__metrics_path__": f"/{n}", "instance": str(n)}} for n in range(SERIES)]
-        remote_write = {
-            "url": f"http://127.0.0.1:{self.balancer.server_port}/api/v1/metrics/write",
-            "queue_config": {"batch_send_deadline": "250ms", "min_shards": 2, "max_backoff": "1s"},
-        }
-        job = {"job_name": "apps", "scrape_interval": "1s", "static_configs": targets}
-        (directory / "sender.yml").write_text(json.dumps({"scrape_configs": [job], "remote_write": [remote_write]}))
-        [port] = free_ports(1)
-        command = [
-            prometheus,
-            f"--config.file={directory}/sender.yml",
-            f"--storage.tsdb.path={directory}/sender",
-            f"--web.listen-address=127.0.0.1:{port}",
-        ]
-        self.sender = Server(command, port, directory / "sender.log")
+    end = time.time()
+    tier.wait_for_new_samples()
 
-    def wait_for_new_samples(self):
-        goal = self.balancer.acknowledged + 12
-        require("the cluster accepts samples", lambda: self.balancer.acknowledged >= goal)
+    def count_differences():
+        return len(stored_samples(sender, end) ^ stored_samples(backend, end))
 
-    def restart(self, node, binary):
-        node.stop()
-        self.wait_for_new_samples()
-        node.command[0] = binary
-        node.start()
-        require("all nodes are on the ring", lambda: all(n.metric("corten_cluster_ring_members") == 3 for n in self.nodes))
-        self.require_key()
-        self.wait_for_new_samples()
-        print(f"{node.log.stem} runs the {'new' if binary is self.new else 'old'} version", flush=True)
-
-    def require_key(self):
-        """Waits until the nodes of both versions route by target."""
-
-        def has_key(node):
-            return json.loads(get(node.port, "/api/v0/cluster"))["routingKeys"].get(RECEIVER) == BY_TARGET
-
-        require(f"the routing key is {BY_TARGET}", lambda: all(map(has_key, self.nodes)))
-
-    def apply_faults(self):
-        first, second, third = self.nodes
-        self.wait_for_new_samples()
-        self.restart(first, self.new)
-        self.prometheus.stop()
-        print("stopped the backend", flush=True)
-        self.restart(second, self.new)
-        self.restart(third, self.new)
-        self.restart(first, self.old)
-        self.prometheus.start()
-        print("started the backend", flush=True)
-        self.restart(second, self.old)
-        self.restart(third, self.old)
-
-    def compare(self):
-        end = time.time()
-        self.wait_for_new_samples()
-        wait_until(lambda: stored_samples(self.sender, end) == stored_samples(self.prometheus, end))
-        scraped, stored = stored_samples(self.sender, end), stored_samples(self.prometheus, end)
-        failed = self.sender.metric("prometheus_remote_storage_samples_failed_total")
-        retried = self.sender.metric("prometheus_remote_storage_samples_retried_total")
-        rejected = self.prometheus.metric("prometheus_tsdb_out_of_order_samples_total")
-        print(f"{len(scraped & stored)} of {len(scraped)} samples are stored")
-        print(f"the sender retried {retried:.0f} and gave up {failed:.0f}; the backend rejected {rejected:.0f}")
-        if not scraped or scraped != stored or failed:
-            raise SystemExit("samples are missing")
-        # A retry repeats the parts that other owners have stored, and the backend can reject those copies.
-        if rejected > retried:
-            raise SystemExit("the backend rejected samples that the sender did not repeat")
-
-    def check(self):
-        try:
-            for server in [self.prometheus, *self.nodes, self.sender]:
-                server.start()
-            self.apply_faults()
-            self.compare()
-        finally:
-            self.sender.kill()
-
-
-if __name__ == "__main__":
-    main(WrittenTier)
+    wait_for(lambda: not count_differences(), "the backend has the sender's samples", details=count_differences)
+    assert stored_samples(sender, end)
+    assert sender.metric("prometheus_remote_storage_samples_failed_total") == 0
+    # A retry repeats the parts that other owners have stored, and the backend can reject those copies.
+    retried = sender.metric("prometheus_remote_storage_samples_retried_total")
+    assert backend.metric("prometheus_tsdb_out_of_order_samples_total") <= retried

@@ -1,21 +1,15 @@
 """Gateways with clients and a mock backend, and a Prometheus that scrapes them."""
 
+import collections
 import contextlib
-import http.server
-import json
 import os
 import threading
 import time
-import urllib.parse
-import urllib.request
-from collections import defaultdict
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
-from ports import free_ports
-from tier import Server, get
-from wire import field
+from e2e.harness import Response, free_port, http
+from e2e.harness.wire import field
+from e2e.prometheus.prometheus_server import Prometheus
 
 HERE = Path(__file__).parent
 SLOW_SECONDS = 61
@@ -24,102 +18,71 @@ PARTIAL_SUCCESS = field(1, b"\x08\x01" + field(2, b"invalid item"))
 RESPONSES = {"up": (200, b""), "down": (503, b""), "rejecting": (200, PARTIAL_SUCCESS)}
 
 
-class Backend(http.server.BaseHTTPRequestHandler):
+def respond(request):
     """Responds to a POST as the first segment of its path selects, and to a GET after a minute."""
-
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.respond(*RESPONSES[self.path.split("/")[1]])
-
-    def do_GET(self) -> None:
+    if request.method == "GET":
         time.sleep(SLOW_SECONDS)
-        self.respond(200, b"")
-
-    def respond(self, status: int, body: bytes) -> None:
-        self.send_response(status)
-        self.send_header("Content-Type", "application/x-protobuf")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_: object) -> None:
-        pass
+        return None
+    return Response(*RESPONSES[request.path.split("/")[1]], {"Content-Type": "application/x-protobuf"})
 
 
-def post(port: int, path: str, body: object) -> None:
+def post(address, path, body):
     """Ignores errors, because many of the nodes are meant to fail."""
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", json.dumps(body).encode(), headers)
     with contextlib.suppress(OSError):
-        urllib.request.urlopen(request, timeout=2 * SLOW_SECONDS).close()
+        http(f"http://{address}{path}", json=body, timeout=2 * SLOW_SECONDS)
 
 
-def send_otlp(port: int) -> None:
+def send_otlp(address):
     now = {"timeUnixNano": str(time.time_ns())}
     span = {"traceId": os.urandom(16).hex(), "spanId": os.urandom(8).hex(), "name": "get"}
     metric = {"name": "orders", "gauge": {"dataPoints": [{**now, "asInt": "1"}]}}
-    post(port, "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]})
-    post(port, "/v1/metrics", {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]})
-    post(port, "/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [now]}]}]})
+    post(address, "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]})
+    post(address, "/v1/metrics", {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]})
+    post(address, "/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [now]}]}]})
 
 
-class MonitoredNodes(contextlib.ExitStack):
-    """Each Prometheus job is one deployment. Leaving the context stops all processes."""
+class MonitoredNodes:
+    """Each Prometheus job is one deployment."""
 
-    def __init__(self, corten: str, directory: Path) -> None:
-        super().__init__()
-        self.corten, self.directory = corten, directory
-        self.jobs: dict[str, list[str]] = defaultdict(list)
+    def __init__(self, testbed):
+        self.testbed = testbed
+        self.backend = testbed.backend(respond, keep_requests=False)
+        self.jobs = collections.defaultdict(list)
         self.stopped = threading.Event()
-        self.callback(self.stopped.set)
-        [self.prometheus_port] = free_ports(1)
-        backend = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Backend)
-        threading.Thread(target=backend.serve_forever, daemon=True).start()
-        self.backend = f"http://127.0.0.1:{backend.server_port}"
+        testbed.callback(self.stopped.set)
 
-    def repeat(self, action: Callable[[], None]) -> None:
-        def run() -> None:
+    def repeat(self, action):
+        def loop():
             while not self.stopped.wait(3):
                 action()
 
-        threading.Thread(target=run, daemon=True).start()
+        threading.Thread(target=loop, daemon=True).start()
 
-    def start(self, server: Server) -> Server:
-        self.callback(server.kill)
-        server.start()
-        return server
-
-    def config_path(self, port: int) -> Path:
-        return self.directory / f"{port}.alloy"
-
-    def start_node(
-        self, job: str, config: str = "", *flags: str, member: str = "", join: tuple[Server, ...] = (), backend: str = "up"
-    ) -> Server:
+    def start_node(self, job, config="", flags=None, *, member="", join=(), backend="up"):
         """`member` is the node's name in a cluster, and `backend` is a key of RESPONSES."""
-        admin, peer, otlp_http, otlp_grpc = free_ports(4)
-        address = f"127.0.0.1:{admin}"
-        self.config_path(admin).write_text(config)
-        command = [self.corten, "run", self.config_path(admin), f"--server.http.listen-addr={address}", *flags]
-        command += [f"--storage.path={self.directory / str(admin)}"]
+        node = self.testbed.node(config, name=job, flags=flags, start=False)
         if member:
-            command += ["--cluster.enabled", "--cluster.insecure-gossip", f"--cluster.name={job}"]
-            command += [f"--cluster.node-name={member}", f"--cluster.listen-addr={address}"]
-            command += [f"--cluster.peer-listen-addr=127.0.0.1:{peer}"]
-        if join:
-            command += ["--cluster.join-addresses=" + ",".join(f"127.0.0.1:{node.port}" for node in join)]
-        log = self.directory / f"{job}-{admin}.log"
-        environment = os.environ | {
-            "BACKEND": f"{self.backend}/{backend}",
-            "LOG_FILE": str(log),
-            "OTLP_GRPC": f"127.0.0.1:{otlp_grpc}",
-            "OTLP_HTTP": f"127.0.0.1:{otlp_http}",
+            node.flags |= {
+                "cluster.enabled": True,
+                "cluster.insecure-gossip": True,
+                "cluster.name": job,
+                "cluster.node-name": member,
+                "cluster.listen-addr": node.address,
+                "cluster.peer-listen-addr": f"127.0.0.1:{free_port()}",
+                "cluster.join-addresses": ",".join(other.address for other in join) or None,
+            }
+        node.environment |= {
+            "BACKEND": f"{self.backend.url}/{backend}",
+            "LOG_FILE": node.log,
+            "OTLP_GRPC": f"127.0.0.1:{free_port()}",
+            "OTLP_HTTP": f"127.0.0.1:{free_port()}",
         }
-        self.jobs[job].append(address)
+        self.jobs[job].append(node.address)
         if "OTLP_HTTP" in config:
-            self.repeat(lambda: send_otlp(otlp_http))
-        return self.start(Server(command, admin, log, environment))
+            self.repeat(lambda: send_otlp(node.environment["OTLP_HTTP"]))
+        return node.start()
 
-    def start_prometheus(self, rule_files: list[Path]) -> None:
+    def start_prometheus(self, rule_files):
         labels = {"cluster": "test", "namespace": "test"}
         config = {
             "global": {"scrape_interval": "4s", "evaluation_interval": "4s"},
@@ -129,12 +92,4 @@ class MonitoredNodes(contextlib.ExitStack):
                 for job, targets in self.jobs.items()
             ],
         }
-        path = self.directory / "prometheus.yml"
-        path.write_text(json.dumps(config))
-        command = ["prometheus", f"--config.file={path}", f"--storage.tsdb.path={self.directory / 'tsdb'}"]
-        command += [f"--web.listen-address=127.0.0.1:{self.prometheus_port}"]
-        self.start(Server(command, self.prometheus_port, self.directory / "prometheus.log"))
-
-    def query(self, expression: str) -> list[dict[str, Any]]:
-        path = "/api/v1/query?" + urllib.parse.urlencode({"query": expression})
-        return json.loads(get(self.prometheus_port, path))["data"]["result"]
+        return Prometheus(self.testbed, config)

@@ -1,18 +1,24 @@
-"""Checks that a Prometheus stores the series that Alloy's mixin queries, which names.tsv lists.
+"""Prometheus stores the series that Alloy's mixin queries, which names.tsv lists.
 
-With the mixin's `rendered` directory, also runs every dashboard query, and makes every alert fire.
+The alloy-mixin suite also runs every dashboard query of the mixin, and makes each of its alerts fire.
+`MIXIN=DIR` is Alloy's directory operations/alloy-mixin/rendered. `ARGS=--pending-period=30s` replaces the alerts' `for`
+of up to 15 minutes.
 """
 
 import argparse
 import json
+import os
 import re
-import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from alert_faults import ALERTS_BY_FAULT
-from monitored_nodes import HERE, MonitoredNodes
+import pytest
+
+from e2e.harness import wait_until
+from e2e.prometheus.alloy_mixin.alert_faults import ALERTS_BY_FAULT
+from e2e.prometheus.alloy_mixin.monitored_nodes import HERE, MonitoredNodes
+
+pytestmark = pytest.mark.needs("prometheus")
 
 ROWS = [line.split("\t") for line in (HERE / "names.tsv").read_text().splitlines() if not line.startswith("#")]
 ABSENT = {name for name, state, *_ in ROWS if state == "absent"}
@@ -70,39 +76,41 @@ def listed_selectors() -> Iterator[str]:
             yield name + '{job="healthy"' + "".join(f',{label}!=""' for label in labels) + "}"
 
 
-def wait_for_results(nodes: MonitoredNodes, queries: set[str], seconds: int) -> None:
-    deadline = time.monotonic() + seconds
-    while queries := {query for query in queries if not nodes.query(query)}:
-        assert time.monotonic() < deadline, "no result for:\n" + "\n".join(sorted(queries))
-        time.sleep(3)
+def assert_results(nodes, queries, rules, seconds):
+    """Adds a healthy deployment. Its listed metrics and `queries` must each have a result at some time."""
+    nodes.start_node("healthy", (HERE / "healthy.alloy").read_text(), member="a")
+    prometheus = nodes.start_prometheus(rules)
+    pending = {*listed_selectors(), *queries}
+
+    def have_results():
+        pending.difference_update([query for query in pending if prometheus.query(query)])
+        return not pending
+
+    wait_until(have_results, "every query has a result", seconds, interval=3, details=lambda: sorted(pending))
+    false_alerts = prometheus.query('last_over_time(ALERTS{job="healthy",alertstate="firing"}[1h])')
+    assert not false_alerts, "alerts fired without a fault"
+    assert not [name for name in ABSENT if prometheus.query(name)], "names.tsv lists these metrics as absent"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten")
-    parser.add_argument("mixin", nargs="?", type=Path)
-    parser.add_argument("--pending-period", help="replaces the alerts' `for` of up to 15 minutes, such as 30s")
-    arguments = parser.parse_args()
-
-    with tempfile.TemporaryDirectory() as directory, MonitoredNodes(arguments.corten, Path(directory)) as nodes:
-        queries, rules = set(listed_selectors()), []
-        if arguments.mixin:
-            queries |= read_dashboards(arguments.mixin)
-            rules = copy_rules(arguments.mixin, nodes.directory, arguments.pending_period)
-            for fault, alerts in ALERTS_BY_FAULT.items():
-                job = fault.__name__
-                fault(nodes, job)
-                queries |= {f'ALERTS{{alertname="{alert}",job="{job}",alertstate="firing"}}' for alert in alerts}
-        nodes.start_node("healthy", (HERE / "healthy.alloy").read_text(), member="a")
-        nodes.start_prometheus(rules)
-        wait_for_results(nodes, queries, 1500 if rules and not arguments.pending_period else 300)
-
-        false_alerts = nodes.query('last_over_time(ALERTS{job="healthy",alertstate="firing"}[1h])')
-        assert not false_alerts, f"alerts fired without a fault: {false_alerts}"
-        exposed = [name for name in ABSENT if nodes.query(name)]
-        assert not exposed, f"names.tsv lists {exposed} as absent"
-    print(f"{len(queries)} passed, 0 failed")
+@pytest.mark.suite("prometheus", part="protocols")
+def test_listed_metrics(testbed):
+    assert_results(MonitoredNodes(testbed), queries=[], rules=[], seconds=300)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.suite("alloy-mixin")
+@pytest.mark.manual("Needs a checkout of Alloy. The prometheus suite checks the names and labels without one.")
+@pytest.mark.timeout(3600)
+def test_dashboards_and_alerts(testbed, arguments):
+    assert os.environ.get("MIXIN"), "set MIXIN to the directory operations/alloy-mixin/rendered of Alloy"
+    mixin = Path(os.environ["MIXIN"])
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--pending-period")
+    pending_period = parser.parse_args(arguments).pending_period
+
+    nodes, queries = MonitoredNodes(testbed), read_dashboards(mixin)
+    rules = copy_rules(mixin, testbed.directory, pending_period)
+    for fault, alerts in ALERTS_BY_FAULT.items():
+        job = fault.__name__
+        fault(nodes, job)
+        queries |= {f'ALERTS{{alertname="{alert}",job="{job}",alertstate="firing"}}' for alert in alerts}
+    assert_results(nodes, queries, rules, 300 if pending_period else 1500)
