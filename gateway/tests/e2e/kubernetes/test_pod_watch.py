@@ -5,9 +5,7 @@ adds otelcol.processor.k8sattributes.
 """
 
 import argparse
-import re
 import time
-from pathlib import Path
 
 import pytest
 
@@ -15,6 +13,7 @@ from e2e.harness import wait_until
 from e2e.kubernetes.cluster import format_kubeconfig
 from e2e.kubernetes.manifests import realistic_pod
 from e2e.kubernetes.mock_api import MockApiServer
+from e2e.kubernetes.usage import peak_megabytes
 
 pytestmark = [pytest.mark.suite("pod-watch"), pytest.mark.manual("only measures"), pytest.mark.optimised]
 
@@ -31,10 +30,6 @@ otelcol.processor.k8sattributes "all" {
   output { }
 }
 """
-
-
-def peak_megabytes(process):
-    return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024 / 1e6
 
 
 def replace_pod(api, old_number, new_number, containers):

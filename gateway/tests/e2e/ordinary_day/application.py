@@ -1,6 +1,6 @@
 """Sends all four signals to the local agent with the official SDKs, until its standard input closes.
 
-It prints each item that it creates as a line of JSON. Usage: application.py NAME TENANT grpc|http
+It prints each item that it creates as a line of JSON. Usage: python -m e2e.ordinary_day.application NAME TENANT grpc|http
 """
 
 import importlib
@@ -14,8 +14,6 @@ import time
 from collections.abc import Iterator
 
 import pyroscope
-from http_server import BackgroundServer, RequestHandler
-from items import PUSHED_METRIC, SDK_BATCH_SECONDS, Kind, decode_profiles
 from opentelemetry.metrics import Observation
 from opentelemetry.sdk._logs import LoggerProvider
 from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
@@ -23,6 +21,15 @@ from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
+
+from e2e.harness import MockBackend, Request, Response
+from e2e.ordinary_day.items import (
+    PUSHED_METRIC,
+    SDK_BATCH_SECONDS,
+    Kind,
+    decode_profiles,
+)
+from e2e.ordinary_day.relay import forward
 
 REQUEST_SECONDS = 0.5
 EXPORT_SECONDS = 5
@@ -35,14 +42,11 @@ def record(kind: Kind, key: str) -> str:
     return key
 
 
-class ProfileRelay(RequestHandler):
+def relay_profiles(request: Request) -> Response:
     """Records the profiles on their way to the agent, because Pyroscope's SDK does not expose them."""
-
-    def do_POST(self) -> None:
-        body = self.read_body()
-        for profile in decode_profiles(body):
-            record(*profile)
-        self.respond(*self.forward(AGENT_PROFILE_PORT, body))
+    for profile in decode_profiles(request.body):
+        record(*profile)
+    return forward(request, AGENT_PROFILE_PORT)
 
 
 def main(name: str, tenant: str, protocol: str) -> None:
@@ -73,11 +77,9 @@ def main(name: str, tenant: str, protocol: str) -> None:
 
     metrics.get_meter("day").create_observable_gauge(PUSHED_METRIC, [observe])
 
-    relay = BackgroundServer(("127.0.0.1", 0), ProfileRelay)
-    relay.start()
     pyroscope.configure(
         application_name=name,
-        server_address=f"http://127.0.0.1:{relay.server_port}",
+        server_address=MockBackend(relay_profiles, keep_requests=False).start().url,
         tenant_id=tenant,
         upload_interval=EXPORT_SECONDS,
         # The application is nearly idle, so only wall-clock profiles have samples.

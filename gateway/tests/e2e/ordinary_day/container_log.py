@@ -4,7 +4,7 @@ import gzip
 import time
 from pathlib import Path
 
-from kubernetes.cluster import now
+from e2e.kubernetes.mock_kubelet import log_timestamp
 
 # The kubelet's default is 10 MiB, which this load would never reach.
 MAX_BYTES = 8 * 1024
@@ -23,7 +23,7 @@ class ContainerLog:
     def write(self, line: str, is_split: bool) -> None:
         parts = [("P", line[:3]), ("F", line[3:])] if is_split else [("F", line)]
         for tag, text in parts:
-            self.file.write(f"{now()} stdout {tag} {text}\n".encode())
+            self.file.write(f"{log_timestamp()} stdout {tag} {text}\n".encode())
 
     def rotate_if_due(self) -> None:
         if time.monotonic() - self.checked < MONITOR_SECONDS:

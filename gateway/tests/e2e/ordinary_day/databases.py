@@ -4,10 +4,11 @@ import json
 from collections import defaultdict
 from pathlib import Path
 
-from backends.backend_servers import Backend, Prometheus, VictoriaLogs
-from deployment import ADMIN_PASSWORD, ADMIN_PORT, Deployment
-from items import PUSHED_METRIC, TENANTS, Item, Kind
-from ports import free_ports
+from e2e.backends.backend_servers import Backend, Prometheus, VictoriaLogs
+from e2e.harness import Testbed, free_port
+from e2e.harness.programs import JAEGER, PROMETHEUS_3
+from e2e.ordinary_day.deployment import ADMIN_PASSWORD, ADMIN_PORT, Deployment
+from e2e.ordinary_day.items import PUSHED_METRIC, TENANTS, Item, Kind
 
 SCRAPE_SECONDS = 15
 # Prometheus and Jaeger store all tenants together. The recorder has the tenant of each request.
@@ -33,7 +34,7 @@ class Jaeger(Backend):
     otlp_port = 4318
 
     def __init__(self, directory: Path) -> None:
-        super().__init__(["jaeger-1.42", "--collector.otlp.enabled"], 16686, directory / "jaeger.log")
+        super().__init__([JAEGER.path, "--collector.otlp.enabled"], 16686, directory / "jaeger.log")
 
 
 class ReferencePrometheus(Backend):
@@ -61,9 +62,9 @@ class ReferencePrometheus(Backend):
         }
         config = {"global": {"scrape_interval": f"{SCRAPE_SECONDS}s"}, "scrape_configs": [pods, listed, hosts]}
         (directory / "reference.yml").write_text(json.dumps(config))
-        [port] = free_ports(1)
+        port = free_port()
         command = [
-            "prometheus-3.14-kubernetes",
+            PROMETHEUS_3.path,
             f"--config.file={directory}/reference.yml",
             f"--storage.tsdb.path={directory}/reference",
             f"--web.listen-address=127.0.0.1:{port}",
@@ -72,10 +73,9 @@ class ReferencePrometheus(Backend):
 
 
 class Databases:
-    def __init__(self, directory: Path) -> None:
-        self.metrics, self.logs, self.traces = Prometheus(directory), VictoriaLogs(directory), Jaeger(directory)
-        for backend in (self.metrics, self.logs, self.traces):
-            backend.start()
+    def __init__(self, testbed: Testbed) -> None:
+        servers = (testbed.adopt(server(testbed.directory)) for server in (Prometheus, VictoriaLogs, Jaeger))
+        self.metrics, self.logs, self.traces = servers
 
     def read_items(self) -> set[Item]:
         """Returns the stored lines, spans and pushed samples."""

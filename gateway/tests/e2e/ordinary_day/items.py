@@ -5,7 +5,7 @@ import gzip
 import hashlib
 from typing import NamedTuple
 
-from wire import fields
+from e2e.harness.wire import fields
 
 # VictoriaLogs accepts only numbers.
 TENANTS = ("101", "102")

@@ -6,11 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from databases import SCRAPE_SECONDS, Scrapes
-from items import SDK_BATCH_SECONDS, Item, Kind, Origin
-from recorder import RecordedRequest
-from scrape_targets import HANG_SECONDS, SCRAPE_TIMEOUT_SECONDS, ScrapeTarget
-from status_watch import StatusWatch
+from e2e.ordinary_day.databases import SCRAPE_SECONDS, Scrapes
+from e2e.ordinary_day.items import SDK_BATCH_SECONDS, Item, Kind, Origin
+from e2e.ordinary_day.recorder import RecordedRequest
+from e2e.ordinary_day.scrape_targets import (
+    HANG_SECONDS,
+    SCRAPE_TIMEOUT_SECONDS,
+    ScrapeTarget,
+)
+from e2e.ordinary_day.status_watch import StatusWatch
 
 SCRAPE_KINDS = (Kind.POD_SCRAPE, Kind.HOST_SCRAPE)
 BASE_DELAY_SECONDS = 15

@@ -1,11 +1,10 @@
-"""nginx in front of the backends and the admin servers, and HAProxy in front of the gateways."""
+"""nginx in front of the backends, and HAProxy in front of the gateways."""
 
 from pathlib import Path
 
-from deployment import ADMIN_PORT, CortenNode
-from kubernetes.cluster import HOST
-from ports import free_ports
-from prometheus.tier import Server
+from e2e.harness import Testbed, free_port
+from e2e.kubernetes.cluster import HOST
+from e2e.ordinary_day.deployment import HostNode
 
 BACKEND_PASSWORD = "backend-secret"
 BACKEND_URL = f"https://corten:{BACKEND_PASSWORD}@{HOST}:8443"
@@ -41,7 +40,6 @@ http {{
     }}
   }}
   proxy_http_version 1.1;
-  {admin_servers}
 }}
 """
 
@@ -66,30 +64,22 @@ listen gateways
 """
 
 
-class SiteNginx(Server):
-    def __init__(self, directory: Path, recorder_port: int, nodes: list[CortenNode]) -> None:
-        [port] = free_ports(1)
-        admin_servers = "\n".join(
-            f"server {{ listen 127.0.0.1:{node.port}; "
-            f"location / {{ proxy_pass https://{node.host.address}:{ADMIN_PORT}; }} }}"
-            for node in nodes
-        )
-        text = NGINX.format(host=HOST, ready_port=port, recorder_port=recorder_port, admin_servers=admin_servers)
-        (directory / "nginx.conf").write_text(text)
-        (directory / "htpasswd").write_text(f"corten:{{PLAIN}}{BACKEND_PASSWORD}\n")
-        self.access_log = directory / "access.log"
-        super().__init__(["nginx", "-e", "stderr", "-p", directory, "-c", "nginx.conf"], port, directory / "nginx.log")
-
-    def unacknowledged_requests(self) -> set[str]:
-        """Returns the IDs of the requests whose client did not get a successful response."""
-        rows = (line.split() for line in self.access_log.read_text().splitlines())
-        return {request for request, status, *_ in rows if not status.startswith("2")}
+def start_nginx(testbed: Testbed, recorder_port: int) -> None:
+    directory, port = testbed.directory, free_port()
+    (directory / "nginx.conf").write_text(NGINX.format(host=HOST, ready_port=port, recorder_port=recorder_port))
+    (directory / "htpasswd").write_text(f"corten:{{PLAIN}}{BACKEND_PASSWORD}\n")
+    testbed.process("nginx", "-e", "stderr", "-p", directory, "-c", "nginx.conf", ready=port)
 
 
-class LoadBalancer(Server):
-    def __init__(self, directory: Path, gateways: list[CortenNode]) -> None:
-        [port] = free_ports(1)
-        addresses = ",".join(f"{HOST}:{number}" for number in AGENT_PORTS)
-        servers = "\n".join(f"  server {node.name} {node.host.address} check port 4318" for node in gateways)
-        (directory / "haproxy.cfg").write_text(HAPROXY.format(ready_port=port, addresses=addresses, servers=servers))
-        super().__init__(["haproxy", "-f", directory / "haproxy.cfg"], port, directory / "haproxy.log")
+def unacknowledged_requests(directory: Path) -> set[str]:
+    """Returns the IDs of the requests whose client did not get a successful response from nginx."""
+    rows = (line.split() for line in (directory / "access.log").read_text().splitlines())
+    return {request for request, status, *_ in rows if not status.startswith("2")}
+
+
+def start_haproxy(testbed: Testbed, gateways: list[HostNode]) -> None:
+    config, port = testbed.directory / "haproxy.cfg", free_port()
+    addresses = ",".join(f"{HOST}:{number}" for number in AGENT_PORTS)
+    servers = "\n".join(f"  server {node.name} {node.host.address} check port 4318" for node in gateways)
+    config.write_text(HAPROXY.format(ready_port=port, addresses=addresses, servers=servers))
+    testbed.process("haproxy", "-f", config, ready=f"http://127.0.0.1:{port}/-/ready")

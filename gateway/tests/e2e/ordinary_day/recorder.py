@@ -10,12 +10,22 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from http_server import BackgroundServer, RequestHandler
-from items import PUSHED_METRIC, Item, Kind, decode_profiles, gunzip, scrape_item
+import cramjam
 from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
-from wire import fields, label, read_varint, unsnap
+
+from e2e.harness import Request, Response
+from e2e.harness.wire import fields, label, read_varint
+from e2e.ordinary_day.items import (
+    PUSHED_METRIC,
+    Item,
+    Kind,
+    decode_profiles,
+    gunzip,
+    scrape_item,
+)
+from e2e.ordinary_day.relay import forward
 
 LATENCY_SECONDS = 0.1
 FAILURE_RATE = 0.01
@@ -24,7 +34,7 @@ SAMPLE_VALUE_TAG = 0x09
 
 
 def decode_scrapes(body: bytes) -> Iterator[Item]:
-    for series in fields(unsnap(body), 1):
+    for series in fields(bytes(cramjam.snappy.decompress_raw(body)), 1):
         if UP_LABEL not in series:
             continue
         [instance] = (fields(pair, 2)[0] for pair in fields(series, 1) if fields(pair, 1) == [b"instance"])
@@ -37,7 +47,7 @@ def decode_scrapes(body: bytes) -> Iterator[Item]:
 
 
 def decode_file_lines(body: bytes) -> Iterator[Item]:
-    for stream in fields(unsnap(body), 1):
+    for stream in fields(bytes(cramjam.snappy.decompress_raw(body)), 1):
         for entry in fields(stream, 2):
             yield Item(Kind.FILE_LINE, b"".join(fields(entry, 2)).decode())
 
@@ -86,9 +96,10 @@ class RecordedRequest:
         return self.status < 300
 
 
-class Recorder(BackgroundServer):
+class Recorder:
+    """A handler for MockBackend."""
+
     def __init__(self, seed: int, metrics_port: int, logs_port: int, traces_port: int) -> None:
-        super().__init__(("127.0.0.1", 0), RecordingHandler)
         routes = [
             Route("REMOTE_WRITE_URL", "/api/v1/write", "", metrics_port, decode_scrapes),
             Route("OTLP_METRICS_URL", "/api/v1/otlp", "/v1/metrics", metrics_port, decode_pushed_samples),
@@ -104,22 +115,17 @@ class Recorder(BackgroundServer):
     def stored_items(self) -> set[Item]:
         return {item for request in self.requests if request.was_stored for item in request.items}
 
-
-class RecordingHandler(RequestHandler):
-    server: Recorder
-
-    def do_POST(self) -> None:
-        route, body, arrived = self.server.routes[self.path], self.read_body(), time.time()
-        items = list(route.decode(body))
+    def __call__(self, request: Request) -> Response:
+        route, arrived = self.routes[request.target], time.time()
+        items = list(route.decode(request.body))
         time.sleep(LATENCY_SECONDS)
-        if self.server.generators[self.path].random() < FAILURE_RATE:
-            status, response, content_type = 503, b"injected failure", "text/plain"
+        if self.generators[request.target].random() < FAILURE_RATE:
+            response = Response(503, b"injected failure", {"Content-Type": "text/plain"})
         elif route.port:
-            status, response, content_type = self.forward(route.port, body)
+            response = forward(request, route.port)
         else:
-            status, response, content_type = 200, b"", "application/proto"
+            response = Response(200, b"", {"Content-Type": "application/proto"})
 
-        request_id, tenant = self.headers["X-Request-ID"], self.headers.get("X-Scope-OrgID", "")
-        message = response.decode(errors="replace").strip()
-        self.server.requests.append(RecordedRequest(request_id, arrived, tenant, status, message, items))
-        self.respond(status, response, content_type)
+        request_id, message = request.headers["X-Request-ID"], response.body.decode(errors="replace").strip()
+        self.requests.append(RecordedRequest(request_id, arrived, request.tenant, response.status, message, items))
+        return response

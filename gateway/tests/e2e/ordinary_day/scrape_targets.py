@@ -5,8 +5,8 @@ import math
 import time
 from dataclasses import dataclass, field
 
-from hosts import POD_NETWORK
-from http_server import BackgroundServer, RequestHandler
+from e2e.harness import Request, Response
+from e2e.ordinary_day.hosts import POD_NETWORK
 
 METRICS_PORT = 8080
 SCRAPE_TIMEOUT_SECONDS = 10
@@ -24,9 +24,10 @@ class ScrapeTarget:
     scraper_addresses: set[str] = field(default_factory=set)
 
 
-class TargetServer(BackgroundServer):
+class TargetServer:
+    """A handler for a MockBackend on METRICS_PORT of all addresses."""
+
     def __init__(self) -> None:
-        super().__init__(("0.0.0.0", METRICS_PORT), MetricsHandler)
         self.addresses = POD_NETWORK.hosts()
         self.targets: dict[str, ScrapeTarget] = {}
         self.passwords = ["morning-secret"]
@@ -36,18 +37,13 @@ class TargetServer(BackgroundServer):
         self.targets[target.instance] = target
         return target
 
-
-class MetricsHandler(RequestHandler):
-    server: TargetServer
-
-    def do_GET(self) -> None:
-        target = self.server.targets[self.headers["Host"]]
-        target.scraper_addresses.add(self.client_address[0])
-        login = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
+    def __call__(self, request: Request) -> Response:
+        target = self.targets[request.headers["Host"]]
+        target.scraper_addresses.add(request.client[0])
+        login = base64.b64decode(request.headers.get("Authorization", "").removeprefix("Basic ")).decode()
         if target.stopped < time.time():
-            self.close_connection = True
-        elif target.tenant and login.removeprefix("scraper:") not in self.server.passwords:
-            self.respond(401)
-        else:
-            time.sleep(target.response_seconds)
-            self.respond(200, f"uptime_seconds {time.time() - target.started}\n".encode())
+            raise ConnectionResetError
+        if target.tenant and login.removeprefix("scraper:") not in self.passwords:
+            return Response(401)
+        time.sleep(target.response_seconds)
+        return Response(200, f"uptime_seconds {time.time() - target.started}\n", {"Content-Type": "text/plain"})

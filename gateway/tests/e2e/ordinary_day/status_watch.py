@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from deployment import CortenNode, Deployment
+from e2e.ordinary_day.deployment import Deployment, HostNode
 
 POLL_SECONDS = 5
 LASTING_SECONDS = 60
@@ -44,7 +44,7 @@ class StatusWatch:
             for agent in self.deployment.agents:
                 self.update(agent.name, self.poll(agent, is_cluster=False))
 
-    def poll(self, node: CortenNode, is_cluster: bool) -> dict[str, str]:
+    def poll(self, node: HostNode, is_cluster: bool) -> dict[str, str]:
         """Returns the message of each problem, under a key that omits changing details."""
         try:
             status = node.run_cli("status", *(["--cluster"] if is_cluster else []))

@@ -1,29 +1,51 @@
-"""Runs the hybrid deployment through an ordinary day. See docs/contributing/ordinary-day.md."""
+"""The hybrid deployment with real backends loses, repeats and delays nothing during routine changes. See README.md.
+
+ARGS: --seed 1 selects the pods, event times and failed requests, --minutes 10 is the minimum duration of the load,
+and --keep keeps the logs and data of a run that passes.
+"""
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import os
 import random
 import shutil
-import signal
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from pathlib import Path
 
-from databases import Databases, ReferencePrometheus, read_scrapes
-from deployment import VERIFY_SECONDS, Deployment
-from hosts import create_bridge
-from items import Item, Kind
-from oracle import Deliveries, Restart, check_scrapes, check_status, clock
-from prometheus.tier import TIMEOUT, require
-from proxies import BACKEND_URL, LoadBalancer, SiteNginx
-from recorder import Recorder
-from scrape_targets import ScrapeTarget, TargetServer
-from status_watch import POLL_SECONDS, StatusWatch
-from workload import Workload, start_kubernetes
+import pytest
+
+from e2e.harness import Testbed, wait_until
+from e2e.harness.programs import JAEGER, KUBERNETES, PROMETHEUS_3, VICTORIA_LOGS
+from e2e.ordinary_day.databases import Databases, ReferencePrometheus, read_scrapes
+from e2e.ordinary_day.deployment import TIMEOUT, VERIFY_SECONDS, Deployment
+from e2e.ordinary_day.hosts import create_site_network
+from e2e.ordinary_day.items import Kind
+from e2e.ordinary_day.oracle import (
+    Deliveries,
+    Restart,
+    check_scrapes,
+    check_status,
+    clock,
+)
+from e2e.ordinary_day.proxies import (
+    BACKEND_URL,
+    start_haproxy,
+    start_nginx,
+    unacknowledged_requests,
+)
+from e2e.ordinary_day.recorder import Recorder
+from e2e.ordinary_day.scrape_targets import METRICS_PORT, ScrapeTarget, TargetServer
+from e2e.ordinary_day.status_watch import POLL_SECONDS, StatusWatch
+from e2e.ordinary_day.workload import SDKS, Workload, start_kubernetes
+
+pytestmark = [
+    pytest.mark.suite("ordinary-day", part="kubernetes"),
+    pytest.mark.needs(JAEGER, KUBERNETES, PROMETHEUS_3, SDKS, VICTORIA_LOGS, "haproxy", "nginx", "openssl"),
+    pytest.mark.namespaces("net", "pid"),
+]
 
 PASSWORD_OVERLAP_SECONDS = 15
 # Two polls of the fleet server, a baseline period and the trial, with one period to spare.
@@ -37,39 +59,30 @@ def announce(event: str) -> None:
 
 
 class OrdinaryDay:
-    def __init__(self, corten: str, directory: Path, seed: int) -> None:
-        self.directory, self.generator = directory, random.Random(seed)
+    def __init__(self, testbed: Testbed, seed: int) -> None:
+        self.directory, self.generator = testbed.directory, random.Random(seed)
         self.restarts: list[Restart] = []
-        create_bridge()
-        self.cluster, kubeconfig = start_kubernetes(directory)
-        self.databases = databases = Databases(directory)
+        create_site_network(testbed)
+        api, kubeconfig = start_kubernetes(testbed)
+        self.databases = databases = Databases(testbed)
         self.recorder = Recorder(seed, databases.metrics.port, databases.logs.port, databases.traces.otlp_port)
         self.target_server = TargetServer()
+        testbed.backend(self.target_server, host="0.0.0.0", port=METRICS_PORT, keep_requests=False)
 
-        self.deployment = deployment = Deployment(corten, directory)
+        self.deployment = deployment = Deployment(testbed)
         deployment.distribute("kubeconfig", kubeconfig)
         deployment.distribute("scrape-password", self.target_server.passwords[0])
         listed = [self.target_server.add(response_seconds=seconds).instance for seconds in (0, 0.5, 2)]
         deployment.distribute("targets/listed.json", json.dumps([{"targets": listed}]))
         self.host_targets = {node.name: ScrapeTarget(node.name) for node in deployment.agents}
-        self.workload = Workload(seed, self.cluster, [node.host for node in deployment.agents], self.target_server)
-        self.watch = StatusWatch(deployment, self.workload.hung_target.instance, directory / "status.jsonl")
+        self.workload = Workload(testbed, seed, api, [node.host for node in deployment.agents], self.target_server)
+        self.watch = StatusWatch(deployment, self.workload.hung_target.instance, self.directory / "status.jsonl")
 
-        self.nginx = SiteNginx(directory, self.recorder.server_port, deployment.nodes)
-        self.reference = ReferencePrometheus(directory, deployment)
-        for server in (self.recorder, self.target_server, self.nginx, self.reference):
-            server.start()
+        start_nginx(testbed, testbed.backend(self.recorder, keep_requests=False).port)
+        self.reference = testbed.adopt(ReferencePrometheus(self.directory, deployment))
         deployment.start_gateways({route.variable: BACKEND_URL + route.base for route in self.recorder.routes.values()})
-        LoadBalancer(directory, deployment.gateways).start()
+        start_haproxy(testbed, deployment.gateways)
         deployment.start_agents()
-
-    def close(self) -> None:
-        """Stops the threads, and the processes that create files. The others end with the PID namespace."""
-        self.workload.stopping.set()
-        self.workload.executor.shutdown()
-        for server in (*self.deployment.nodes, self.reference, self.databases.metrics, self.databases.logs):
-            server.kill()
-        self.cluster.end()
 
     def change_fleet(self) -> None:
         announce("the fleet gets a new label for its pod logs")
@@ -79,9 +92,10 @@ class OrdinaryDay:
     def rotate_certificates(self) -> None:
         announce("the certificates rotate")
         self.deployment.issue_certificates()
-        require(
-            "the gateways present their new certificates",
+        wait_until(
             lambda: all(map(self.deployment.presents_current_certificate, self.deployment.gateways)),
+            "the gateways present their new certificates",
+            TIMEOUT,
         )
 
     def rotate_password(self) -> None:
@@ -96,7 +110,7 @@ class OrdinaryDay:
             with self.watch.restart_locks[node.name]:
                 announce(f"{node.name} restarts")
                 began = time.time()
-                node.stop()
+                assert node.stop() == 0
                 time.sleep(self.generator.uniform(1, 5))
                 node.start()
             self.deployment.wait_for_cluster()
@@ -104,94 +118,98 @@ class OrdinaryDay:
             # HAProxy needs two health checks to use the node again.
             time.sleep(self.generator.uniform(5, 15))
 
-    def wait_for_rollout(self) -> Iterator[str]:
-        # A gateway that has restarted lists an agent only after its next poll.
-        deadline = max(self.rollout_deadline, self.restarts[-1].ended + TIMEOUT)
-        while True:
-            verdicts = self.deployment.fleet_verdicts()
-            # Only a trial that has run reports the volume.
-            if all(verdict.startswith("verified volume") for verdict in verdicts.values()):
-                return
-            if time.time() > deadline:
-                yield f"the fleet did not verify the harmless change: {verdicts}"
-                return
-            time.sleep(POLL_SECONDS)
+    def is_rolled_out(self) -> bool:
+        self.verdicts = self.deployment.fleet_verdicts()
+        # Only a trial that has run reports the volume.
+        return all(verdict.startswith("verified volume") for verdict in self.verdicts.values())
 
-    def read_stored(self) -> set[Item]:
-        return self.databases.read_items() | {item for item in self.recorder.stored_items() if item.kind == Kind.PROFILE}
+    def is_drained(self) -> bool:
+        profiles = {item for item in self.recorder.stored_items() if item.kind == Kind.PROFILE}
+        self.stored = self.databases.read_items() | profiles
+        return self.workload.created.keys() <= self.stored
 
-    def drain(self) -> set[Item]:
-        """Returns the stored items, once they are complete or the timeout has passed."""
-        deadline = time.time() + TIMEOUT
-        time.sleep(MIN_DRAIN_SECONDS)
-        while self.workload.created.keys() - (stored := self.read_stored()) and time.time() < deadline:
-            time.sleep(15)
-        return stored
-
-    def run(self, seconds: float) -> Iterator[str]:
-        """Yields the failures."""
+    def run(self, seconds: float) -> None:
+        """An incomplete rollout or drain fails only its own test, so that the other results remain available."""
         announce("the day begins")
-        began = time.time()
+        self.began = time.time()
         self.workload.start()
         self.workload.spawn(self.watch.run, self.workload.stopping)
         events = (self.change_fleet, self.rotate_certificates, self.rotate_password, self.restart_gateways)
         schedule = {self.generator.uniform(0.15, 0.7) * seconds: event for event in events}
         for offset in sorted(schedule):
-            time.sleep(max(0, began + offset - time.time()))
+            time.sleep(max(0, self.began + offset - time.time()))
             schedule[offset]()
-        time.sleep(max(0, began + seconds - time.time()))
-        yield from self.wait_for_rollout()
+        time.sleep(max(0, self.began + seconds - time.time()))
 
-        ended = time.time()
+        # A gateway that has restarted lists an agent only after its next poll.
+        remaining = max(self.rollout_deadline, self.restarts[-1].ended + TIMEOUT) - time.time()
+        self.was_rolled_out = False
+        with contextlib.suppress(pytest.fail.Exception):
+            self.was_rolled_out = wait_until(self.is_rolled_out, "the fleet is verified", remaining, interval=POLL_SECONDS)
+
+        self.ended = time.time()
         self.workload.stop()
         announce("the day ends; waiting for queued data")
-        yield from self.check(self.drain(), began, ended)
+        time.sleep(MIN_DRAIN_SECONDS)
+        with contextlib.suppress(pytest.fail.Exception):
+            wait_until(self.is_drained, "all items are stored", TIMEOUT - MIN_DRAIN_SECONDS, interval=15)
 
-    def check(self, stored: set[Item], began: float, ended: float) -> Iterator[str]:
+    def collect_results(self) -> None:
         requests, logs = list(self.recorder.requests), self.workload.logs
-        scrapes = {"corten": read_scrapes(self.databases.metrics), "reference": read_scrapes(self.reference)}
-        (self.directory / "scrapes.json").write_text(json.dumps(scrapes))
+        self.targets = self.target_server.targets | self.host_targets
+        self.deliveries = Deliveries(self.workload.created, self.targets, requests)
+        self.scrapes = {"corten": read_scrapes(self.databases.metrics), "reference": read_scrapes(self.reference)}
+        (self.directory / "scrapes.json").write_text(json.dumps(self.scrapes))
         with (self.directory / "requests.jsonl").open("w") as journal:
             journal.writelines(json.dumps(dataclasses.asdict(request)) + "\n" for request in requests)
         print(f"\n{len(logs)} pods, {sum(log.rotations for log in logs)} log rotations, {len(self.workload.created)} items")
         print("Backend responses:", dict(sorted(Counter(request.status for request in requests).items())))
         print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs")
 
-        for node in self.deployment.nodes:
-            if node.process.poll() is not None:
-                yield f"{node.name} exited with {node.process.returncode}"
-        targets = self.target_server.targets | self.host_targets
-        deliveries = Deliveries(self.workload.created, targets, requests)
-        yield from deliveries.check_items(stored, self.nginx.unacknowledged_requests())
-        yield from check_scrapes(targets.values(), **scrapes, restarts=self.restarts, day=(began, ended))
-        yield from deliveries.check_delays()
-        yield from check_status(self.watch)
 
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten", help="path of the binary to test")
-    parser.add_argument("--seed", type=int, default=1, help="selects the pods, event times and failed requests")
-    parser.add_argument("--minutes", type=float, default=10, help="minimum duration of the load")
-    parser.add_argument("--keep", action="store_true", help="keep the logs and data of a run that passes")
-    options = parser.parse_args()
-    # The first process of a PID namespace ignores the signals for which it has no handler.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-
-    directory = Path(tempfile.mkdtemp(prefix="ordinary-day-"))
+@pytest.fixture(scope="module")
+def day(module_testbed, arguments):
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--minutes", type=float, default=10)
+    parser.add_argument("--keep", action="store_true")
+    options, directory = parser.parse_args(arguments), module_testbed.directory
     announce(f"seed {options.seed}, {options.minutes:g} minutes; logs and data are in {directory}")
-    day = OrdinaryDay(options.corten, directory, options.seed)
-    try:
-        failures = list(day.run(options.minutes * 60))
-    finally:
-        day.close()
-    print("", *(f"FAIL: {failure}" for failure in failures), sep="\n")
-    if failures:
-        raise SystemExit(f"seed {options.seed} failed; logs and data are in {directory}")
-    print(f"seed {options.seed} passed")
-    if not options.keep:
-        shutil.rmtree(directory)
+    if options.keep:
+        print(f"a copy will stay in {directory}-kept")
+        module_testbed.callback(shutil.copytree, directory, f"{directory}-kept", symlinks=True)
+
+    day = OrdinaryDay(module_testbed, options.seed)
+    day.run(options.minutes * 60)
+    day.collect_results()
+    return day
 
 
-if __name__ == "__main__":
-    main()
+def assert_no_failures(failures: Iterator[str]) -> None:
+    message = "\n".join(failures)
+    assert not message, message
+
+
+def test_no_node_has_exited(day):
+    assert not {node.name: node.popen.returncode for node in day.deployment.nodes if not node.is_running()}
+
+
+def test_agents_verify_the_harmless_change(day):
+    assert day.was_rolled_out, day.verdicts
+
+
+def test_every_item_is_stored_once_with_its_tenant(day):
+    assert_no_failures(day.deliveries.check_items(day.stored, unacknowledged_requests(day.directory)))
+
+
+def test_each_target_has_as_many_scrapes_as_in_prometheus(day):
+    period = (day.began, day.ended)
+    assert_no_failures(check_scrapes(day.targets.values(), **day.scrapes, restarts=day.restarts, day=period))
+
+
+def test_data_arrives_in_time(day):
+    assert_no_failures(day.deliveries.check_delays())
+
+
+def test_status_names_the_hung_target_and_no_other_lasting_problem(day):
+    assert_no_failures(check_status(day.watch))

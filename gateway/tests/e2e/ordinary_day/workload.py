@@ -6,20 +6,26 @@ import math
 import random
 import shutil
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 
-from container_log import ContainerLog
-from hosts import Host
-from items import TENANTS, Item, Kind, Origin
-from kubernetes.cluster import ACCOUNT, HOST, Cluster
-from prometheus.tier import TIMEOUT
-from scrape_targets import HANG_SECONDS, METRICS_PORT, ScrapeTarget, TargetServer
+from e2e.harness import Testbed, Tool
+from e2e.harness.programs import E2E
+from e2e.kubernetes.cluster import ACCOUNT, ApiServer, collection_path
+from e2e.ordinary_day.container_log import ContainerLog
+from e2e.ordinary_day.deployment import TIMEOUT
+from e2e.ordinary_day.hosts import Host
+from e2e.ordinary_day.items import TENANTS, Item, Kind, Origin
+from e2e.ordinary_day.scrape_targets import (
+    HANG_SECONDS,
+    METRICS_PORT,
+    ScrapeTarget,
+    TargetServer,
+)
 
+SDKS = Tool.venv("ordinary-day", E2E / "requirements.txt", "pyroscope-io==1.4.0")
 TOKEN = "discovery-token"
 # One pod for each of these response times, in seconds, runs all day.
 STEADY_PODS = (0, 0, 0.5, 2, 4)
@@ -28,32 +34,19 @@ LIFETIME_SECONDS = (30, 90)
 LINES_PER_SECOND = (1, 2, 5, 10)
 
 
-def start_kubernetes(directory: Path) -> tuple[Cluster, str]:
-    """Returns the cluster, and a kubeconfig that can only list and watch pods."""
-    cluster = Cluster(directory, (directory / "kubernetes.log").open("w"))
-    cluster.save_token(TOKEN)
-    cluster.start()
-    name = {"name": "corten"}
-    rule = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]}
-    binding = {"roleRef": {"kind": "ClusterRole", **name}, "subjects": [{"kind": "User", "name": ACCOUNT}]}
-    cluster.create(
-        *({"kind": "Namespace", "metadata": {"name": tenant}} for tenant in TENANTS),
-        {"kind": "ClusterRole", "metadata": name, "rules": [rule]},
-        {"kind": "ClusterRoleBinding", "metadata": name, **binding},
-    )
-    server = {"server": f"https://{HOST}:{cluster.port}", "certificate-authority": cluster.authority}
-    kubeconfig = {
-        "clusters": [{**name, "cluster": server}],
-        "users": [{**name, "user": {"token": TOKEN}}],
-        "contexts": [{**name, "context": {"cluster": "corten", "user": "corten"}}],
-        "current-context": "corten",
-    }
-    return cluster, json.dumps(kubeconfig)
+def start_kubernetes(testbed: Testbed) -> tuple[ApiServer, str]:
+    """Returns the API server, and a kubeconfig that can only list and watch pods."""
+    api = ApiServer(testbed)
+    api.tokens[TOKEN] = f"{ACCOUNT},2"
+    api.start()
+    api.create(*({"kind": "Namespace", "metadata": {"name": tenant}} for tenant in TENANTS))
+    api.grant({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]})
+    return api, api.write_kubeconfig("corten.conf", token=TOKEN).read_text()
 
 
 class Workload:
-    def __init__(self, seed: int, cluster: Cluster, hosts: list[Host], server: TargetServer) -> None:
-        self.seed, self.cluster, self.hosts, self.server = seed, cluster, hosts, server
+    def __init__(self, testbed: Testbed, seed: int, api: ApiServer, hosts: list[Host], server: TargetServer) -> None:
+        self.testbed, self.seed, self.api, self.hosts, self.server = testbed, seed, api, hosts, server
         self.created: dict[Item, Origin] = {}
         self.logs: list[ContainerLog] = []
         self.stopping = threading.Event()
@@ -65,6 +58,8 @@ class Workload:
         self.tasks.append(self.executor.submit(task, *arguments))
 
     def start(self) -> None:
+        self.testbed.callback(self.executor.shutdown)
+        self.testbed.callback(self.stopping.set)
         for host, protocols in zip(self.hosts, (("grpc", "http"), ("http", "grpc")), strict=True):
             self.spawn(self.write_host_log, host)
             for tenant, protocol in zip(TENANTS, protocols, strict=True):
@@ -96,13 +91,13 @@ class Workload:
     def run_application(self, host: Host, tenant: str, protocol: str) -> None:
         name = f"app-{tenant}-on-{host.name}"
         journal = host.directory / f"{name}.jsonl"
-        command = [*host.prefix, sys.executable, "-B", Path(__file__).with_name("application.py"), name, tenant, protocol]
-        with journal.open("a") as output, host.directory.with_name(f"{name}.log").open("w") as log:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=log)
+        command = [*host.prefix, SDKS.path / "bin/python", "-B", "-m", "e2e.ordinary_day.application", name, tenant, protocol]
+        with journal.open("a") as output:
+            options = {"environment": {"PYTHONPATH": E2E.parent}, "stdin": subprocess.PIPE, "stdout": output}
+            process = self.testbed.process(*command, name=name, **options)
         self.stopping.wait()
-        process.communicate(timeout=TIMEOUT)
-        if process.returncode != 0:
-            raise SystemExit(f"the application {name} exited with {process.returncode}")
+        process.popen.stdin.close()
+        assert process.wait(TIMEOUT) == 0, process.output()
         for kind, key, created in map(json.loads, journal.read_text().splitlines()):
             self.created[Item(Kind(kind), key)] = Origin(tenant, created)
 
@@ -123,15 +118,15 @@ class Workload:
             "metadata": {"name": name, "namespace": target.tenant},
             "spec": {"nodeName": host.name, "containers": [container]},
         }
-        path = self.cluster.path(pod)
-        uid = self.cluster.ask("POST", path, pod)["metadata"]["uid"]
+        path = collection_path(pod)
+        uid = self.api.request("POST", path, pod).json()["metadata"]["uid"]
         time.sleep(start_delay)
         directory = host.var_log / f"pods/{target.tenant}_{name}_{uid}"
         log = ContainerLog(directory / "app")
         self.logs.append(log)
         log.write(self.record_line(f"{name} started", target.tenant), is_split=False)
         status = {"phase": "Running", "podIP": target.instance.partition(":")[0]}
-        self.cluster.ask("PATCH", f"{path}/{name}/status", {"status": status}, "application/merge-patch+json")
+        self.api.request("PATCH", f"{path}/{name}/status", {"status": status})
         target.started = time.time()
 
         numbers = itertools.count()
@@ -146,6 +141,6 @@ class Workload:
         # The kubelet notices an exited container within a second, and removes its logs later.
         target.stopped = time.time()
         time.sleep(delete_delay)
-        self.cluster.delete(pod)
+        self.api.delete(pod)
         time.sleep(2)
         shutil.rmtree(directory)
