@@ -34,7 +34,9 @@ def configure_network(*commands, prefix=()):
 def create_bridge(testbed):
     """Gives the suite's network namespace the address HOST, until the testbed ends."""
     # Without a fixed MAC address, the bridge changes it when an interface joins.
-    configure_network(f"link add name {BRIDGE} up address 02:00:00:00:00:01 type bridge", f"address add {HOST}/24 dev {BRIDGE}")
+    configure_network(
+        f"link add name {BRIDGE} up address 02:00:00:00:00:01 type bridge", f"address add {HOST}/24 dev {BRIDGE}"
+    )
     testbed.callback(configure_network, f"link delete {BRIDGE}")
 
 
@@ -82,7 +84,11 @@ class ApiServer:
         # The user, its ID and its group, by token.
         self.tokens = {ADMIN_TOKEN: "admin,1,system:masters"}
         self.kubeconfig = self.write_kubeconfig("admin.conf", token=ADMIN_TOKEN)
-        self.environment = {"HOME": self.directory, "KUBECONFIG": self.kubeconfig, "PATH": f"{self.bin}:{os.environ['PATH']}"}
+        self.environment = {
+            "HOME": self.directory,
+            "KUBECONFIG": self.kubeconfig,
+            "PATH": f"{self.bin}:{os.environ['PATH']}",
+        }
 
         etcd = f"http://127.0.0.1:{etcd_port}"
         testbed.process(
@@ -90,7 +96,11 @@ class ApiServer:
             f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}",
             f"--listen-peer-urls=http://127.0.0.1:{peer_port}", "--heartbeat-interval=1000", "--election-timeout=10000",
         )  # fmt: skip
-        policy = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": "Metadata", "users": [ACCOUNT]}]}
+        policy = {
+            "apiVersion": "audit.k8s.io/v1",
+            "kind": "Policy",
+            "rules": [{"level": "Metadata", "users": [ACCOUNT]}],
+        }
         (self.directory / "audit-policy").write_text(json.dumps(policy))
         self.flags = {
             "advertise-address": host,
@@ -116,7 +126,10 @@ class ApiServer:
 
     def start(self):
         (self.directory / "tokens").write_text("".join(f"{token},{user}\n" for token, user in self.tokens.items()))
-        self.process.command = [self.bin / "kube-apiserver", *(f"--{name}={value}" for name, value in self.flags.items())]
+        self.process.command = [
+            self.bin / "kube-apiserver",
+            *(f"--{name}={value}" for name, value in self.flags.items()),
+        ]
         self.process.start()
         return self
 
@@ -150,7 +163,9 @@ class ApiServer:
     def request(self, method, path, body=None, **options):
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {ADMIN_TOKEN}", "Content-Type": content_type}
-        return http(self.url + path, method=method, json=body, headers=headers, verify=self.certificates.ca_file, **options)
+        return http(
+            self.url + path, method=method, json=body, headers=headers, verify=self.certificates.ca_file, **options
+        )
 
     def create(self, *manifests):
         for manifest in manifests:

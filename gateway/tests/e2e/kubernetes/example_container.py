@@ -45,16 +45,31 @@ def create_cluster(secrets):
     """Returns a cluster with one node, one pod and the secrets."""
     api = MockServices()
     addresses, endpoints = [{"type": "InternalIP", "address": "127.0.0.1"}], {"kubeletEndpoint": {"Port": 10250}}
-    api.set("/api/v1/nodes", {"metadata": {"name": "one"}, "status": {"addresses": addresses, "daemonEndpoints": endpoints}})
+    api.set(
+        "/api/v1/nodes", {"metadata": {"name": "one"}, "status": {"addresses": addresses, "daemonEndpoints": endpoints}}
+    )
     for namespace in ("default", "kube-system"):
         api.set("/api/v1/namespaces", {"metadata": {"name": namespace, "uid": namespace}})
 
     container = {"name": "main", "image": "web:1", "ports": [{"name": "http", "containerPort": 80}]}
-    state = {"name": "main", "ready": True, "restartCount": 0, "image": "web:1", "imageID": "", "state": {"running": {}}}
-    status = {"phase": "Running", "podIP": "127.0.0.1", "containerStatuses": [{**state, "containerID": "containerd://1"}]}
+    state = {
+        "name": "main",
+        "ready": True,
+        "restartCount": 0,
+        "image": "web:1",
+        "imageID": "",
+        "state": {"running": {}},
+    }
+    status = {
+        "phase": "Running",
+        "podIP": "127.0.0.1",
+        "containerStatuses": [{**state, "containerID": "containerd://1"}],
+    }
     status["conditions"] = [{"type": "Ready", "status": "True"}]
     metadata = {"name": "web", "namespace": "default", "uid": "1", "labels": {"app": "web"}}
-    api.set("/api/v1/pods", {"metadata": metadata, "spec": {"nodeName": "one", "containers": [container]}, "status": status})
+    api.set(
+        "/api/v1/pods", {"metadata": metadata, "spec": {"nodeName": "one", "containers": [container]}, "status": status}
+    )
 
     for name, data in secrets.items():
         # Covers every namespace that the examples use.
@@ -66,12 +81,28 @@ def create_cluster(secrets):
 def create_root(root, corten, authority, chart_files):
     """Builds a root directory with the contents of the image and the chart's mounts."""
     run("mount", "--mkdir", "-t", "tmpfs", "tmpfs", root)
-    for name in ("dev", "host", "proc", "root", "sys", "tmp", "usr", "var/lib/alloy", "var/lib/docker/containers", "var/log/journal"):
+    for name in (
+        "dev",
+        "host",
+        "proc",
+        "root",
+        "sys",
+        "tmp",
+        "usr",
+        "var/lib/alloy",
+        "var/lib/docker/containers",
+        "var/log/journal",
+    ):
         (root / name).mkdir(parents=True)
     links = {name: f"usr/{name}" for name in ("bin", "lib", "lib64", "sbin")}
-    for name, target in (links | {"var/run": "/run", "host/proc": "/proc", "host/sys": "/sys", "host/root": "/"}).items():
+    for name, target in (
+        links | {"var/run": "/run", "host/proc": "/proc", "host/sys": "/sys", "host/root": "/"}
+    ).items():
         (root / name).symlink_to(target)
-    for name, source in {"corten": corten, **{f"dev/{name}": f"/dev/{name}" for name in ("null", "urandom", "zero")}}.items():
+    for name, source in {
+        "corten": corten,
+        **{f"dev/{name}": f"/dev/{name}" for name in ("null", "urandom", "zero")},
+    }.items():
         (root / name).touch()
         run("mount", "--bind", source, root / name)
     run("mount", "--bind", "-o", "ro", "/usr", root / "usr")

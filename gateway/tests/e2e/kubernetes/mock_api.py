@@ -98,7 +98,9 @@ class MockApiServer:
         try:
             while True:
                 events, version = self.wait_for_events(version)
-                selected = (text for _, of, manifest, text in events if of == kind and is_selected(manifest, query, namespace))
+                selected = (
+                    text for _, of, manifest, text in events if of == kind and is_selected(manifest, query, namespace)
+                )
                 yield "".join(selected).encode()
         finally:
             self.open_watches[kind] -= 1
@@ -107,4 +109,6 @@ class MockApiServer:
         """Returns the events after a resource version, and the latest version."""
         with self.changed:
             self.changed.wait_for(lambda: self.version > version)
-            return list(itertools.takewhile(lambda event: event[0] > version, reversed(self.events)))[::-1], self.version
+            return list(itertools.takewhile(lambda event: event[0] > version, reversed(self.events)))[
+                ::-1
+            ], self.version

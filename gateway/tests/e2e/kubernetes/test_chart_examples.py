@@ -52,7 +52,11 @@ def render_alloy_chart(values):
     """Returns the container for a file of test values, unless the chart yields no configuration for it."""
     output = run(KUBERNETES.path / "bin/helm", "template", "alloy", CHART, "--values", values).stdout
     manifests = [manifest for manifest in yaml.load_all(output, LOADER) if manifest]
-    pods = (one["spec"]["template"]["spec"] for one in manifests if one["kind"] in ("DaemonSet", "Deployment", "StatefulSet"))
+    pods = (
+        one["spec"]["template"]["spec"]
+        for one in manifests
+        if one["kind"] in ("DaemonSet", "Deployment", "StatefulSet")
+    )
     container = next(one for pod in pods for one in pod["containers"] if one["name"] == "alloy")
     config_maps = (one["data"] for one in manifests if one["kind"] == "ConfigMap")
     files = {f"/etc/alloy/{name}": text for data in config_maps for name, text in data.items()}
@@ -125,7 +129,8 @@ def read_monitoring_example(file, certificates):
         "arguments": arguments,
         "environment": environment,
         "capabilities": None if security.get("privileged") else security.get("capabilities", {}).get("add"),
-        "files": {"/etc/alloy/config.alloy": config} | {f"/etc/release-info/{name}": text for name, text in release.items()},
+        "files": {"/etc/alloy/config.alloy": config}
+        | {f"/etc/release-info/{name}": text for name, text in release.items()},
         "secrets": find_secrets(config, manifests, certificates),
     }
 

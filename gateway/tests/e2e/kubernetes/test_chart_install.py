@@ -67,7 +67,9 @@ def install(api, namespace, level, pods, values):
     api.run(f"kubectl create namespace {namespace}")
     api.run(f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce={level}")
     api.run(f"helm -n {namespace} install -f - corten", CHART, text=json.dumps(values))
-    expect(lambda: len(api.get(namespace, "pods")["items"]) == pods, f"{pods} pods in {namespace} pass the {level} level")
+    expect(
+        lambda: len(api.get(namespace, "pods")["items"]) == pods, f"{pods} pods in {namespace} pass the {level} level"
+    )
     patch(api, namespace, "serviceaccount/corten", imagePullSecrets=PULL_SECRETS)
     upgrade(api, namespace, values)
 
@@ -94,7 +96,9 @@ class PodProcess:
         expect(lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"), f"{name} has a network")
         self.link, self.prefix = f"pod{pid}", ("nsenter", f"--target={pid}", "--net")
         configure_network(f"link add name {self.link} up master {BRIDGE} type veth peer name eth0 netns {pid}")
-        configure_network("link set lo up", f"address add {self.address}/24 dev eth0", "link set eth0 up", prefix=self.prefix)
+        configure_network(
+            "link set lo up", f"address add {self.address}/24 dev eth0", "link set eth0 up", prefix=self.prefix
+        )
 
         arguments = " ".join(self.container["args"])
         for old, new in {

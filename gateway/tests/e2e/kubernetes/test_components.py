@@ -147,7 +147,9 @@ class ReceivedData:
                 self.lines.extend(fields(entry, 2)[0].decode() for entry in fields(stream, 2))
         elif request.path == "/api/v1/write":
             for series in fields(request.decompressed(), 1):
-                self.series.append({fields(pair, 1)[0].decode(): fields(pair, 2)[0].decode() for pair in fields(series, 1)})
+                self.series.append(
+                    {fields(pair, 1)[0].decode(): fields(pair, 2)[0].decode() for pair in fields(series, 1)}
+                )
         else:
             self.otlp_requests.append(request.body.decode())
         return None
@@ -165,12 +167,18 @@ class MonitoredCluster:
         for resource in CUSTOM_RESOURCES:
             self.api.define(*resource)
         verbs = ["get", "list", "watch"]
-        self.api.grant(*({"apiGroups": groups, "resources": resources, "verbs": verbs} for groups, resources in READABLE))
+        self.api.grant(
+            *({"apiGroups": groups, "resources": resources, "verbs": verbs} for groups, resources in READABLE)
+        )
         self.api.create(*monitored_service(backend.port, kubelet.port))
 
         kubeconfig = self.api.write_kubeconfig("corten.conf", tokenFile=str(self.token_file))
-        config = format_config(kubeconfig, kubelet.tls_url, self.api.certificates.ca_file, f"http://127.0.0.1:{backend.port}")
-        self.node = testbed.node(config, flags={"stability.level": "experimental"}, environment={"KUBECONFIG": kubeconfig})
+        config = format_config(
+            kubeconfig, kubelet.tls_url, self.api.certificates.ca_file, f"http://127.0.0.1:{backend.port}"
+        )
+        self.node = testbed.node(
+            config, flags={"stability.level": "experimental"}, environment={"KUBECONFIG": kubeconfig}
+        )
         self.kubelet.pods.append(pod("web-1"))
 
     def start_api_server(self, token):
@@ -183,7 +191,9 @@ class MonitoredCluster:
     def targets(self, component):
         """The addresses that a discovery component exports."""
         exports = self.node.request(f"/api/v0/web/components/discovery.{component}").json()["exports"]
-        targets = ({pair["key"]: pair["value"]["value"] for pair in one["value"]} for one in exports[0]["value"]["value"])
+        targets = (
+            {pair["key"]: pair["value"]["value"] for pair in one["value"]} for one in exports[0]["value"]["value"]
+        )
         return sorted(target["__address__"] for target in targets)
 
     def wait_for_targets(self, component, count):
@@ -199,7 +209,9 @@ class MonitoredCluster:
 
         logs = {"resourceLogs": [{"resource": {}, "scopeLogs": [{"logRecords": [{"body": {"stringValue": text}}]}]}]}
         http(f"http://{HOST}:4318/v1/logs", json=logs)
-        wait_until(lambda: any(text in body and "web-1" in body for body in otlp_requests), f"{text!r} has its pod's name")
+        wait_until(
+            lambda: any(text in body and "web-1" in body for body in otlp_requests), f"{text!r} has its pod's name"
+        )
 
 
 @pytest.fixture(scope="module")

@@ -178,7 +178,9 @@ def test_corten_stores_as_many_scrapes_as_prometheus(testbed, arguments):
         running = [creation.result()[1] for creation in pods.running]
         for name, store in stores.items():
             # The query is expensive.
-            wait_until(lambda store=store: has_scraped(store, running, since), f"{name} has scraped every pod", 120, interval=5)
+            wait_until(
+                lambda store=store: has_scraped(store, running, since), f"{name} has scraped every pod", 120, interval=5
+            )
 
     wait_for_scrapes(0)
     began, cpu_before = time.time(), {name: scraper.cpu_seconds() for name, scraper in scrapers.items()}

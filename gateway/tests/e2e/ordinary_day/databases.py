@@ -45,7 +45,9 @@ class ReferencePrometheus(Backend):
         pods = {
             "job_name": "pods",
             "kubernetes_sd_configs": [{"role": "pod", "kubeconfig_file": f"{files}/kubeconfig"}],
-            "relabel_configs": [{"source_labels": ["__meta_kubernetes_pod_phase"], "regex": "Running", "action": "keep"}],
+            "relabel_configs": [
+                {"source_labels": ["__meta_kubernetes_pod_phase"], "regex": "Running", "action": "keep"}
+            ],
             "basic_auth": {"username": "scraper", "password_file": f"{files}/scrape-password"},
         }
         listed = {"job_name": "listed", "file_sd_configs": [{"files": [f"{files}/targets/*.json"]}]}
@@ -89,6 +91,8 @@ class Databases:
             for row in map(json.loads, rows.splitlines()):
                 items.add(Item(Kind.FILE_LINE if row.get("filename") else Kind.SDK_LINE, row["_msg"]))
         for service in TENANTS:
-            traces = json.loads(self.traces.query("/api/traces", NO_TENANT, {"service": service, "limit": 10**7}))["data"]
+            traces = json.loads(self.traces.query("/api/traces", NO_TENANT, {"service": service, "limit": 10**7}))[
+                "data"
+            ]
             items.update(Item(Kind.SPAN, span["operationName"]) for trace in traces for span in trace["spans"])
         return items

@@ -8,7 +8,9 @@ from e2e.kubernetes.cluster import BRIDGE, HOST, configure_network, create_bridg
 
 POD_NETWORK = ipaddress.ip_network("198.18.0.0/16")
 # The arguments are the host's name and its /var/log.
-HOST_SETUP = 'hostname "$0" && mount --bind "$1" /var/log && mount -t sysfs none /sys && touch ready && exec sleep infinity'
+HOST_SETUP = (
+    'hostname "$0" && mount --bind "$1" /var/log && mount -t sysfs none /sys && touch ready && exec sleep infinity'
+)
 
 
 def create_site_network(testbed: Testbed) -> None:

@@ -112,7 +112,11 @@ class Deliveries:
 
 
 def check_scrapes(
-    targets: Iterable[ScrapeTarget], corten: Scrapes, reference: Scrapes, restarts: list[Restart], day: tuple[float, float]
+    targets: Iterable[ScrapeTarget],
+    corten: Scrapes,
+    reference: Scrapes,
+    restarts: list[Restart],
+    day: tuple[float, float],
 ) -> Iterator[str]:
     counts = []
     for target in targets:
@@ -120,7 +124,9 @@ def check_scrapes(
         start, end = max(target.started, day[0]) + SCRAPE_SECONDS, min(target.stopped, day[1])
         hangs = target.response_seconds == HANG_SECONDS
         stored, expected = (
-            sum(start <= timestamp < end and up == ("0" if hangs else "1") for timestamp, up in scrapes[target.instance])
+            sum(
+                start <= timestamp < end and up == ("0" if hangs else "1") for timestamp, up in scrapes[target.instance]
+            )
             for scrapes in (corten, reference)
         )
         counts.append((stored, expected))

@@ -67,7 +67,9 @@ def decode_spans(body: bytes) -> Iterator[Item]:
 def decode_pushed_samples(body: bytes) -> Iterator[Item]:
     for resource in MetricsData.FromString(gunzip(body)).resource_metrics:
         metrics = (metric for scope in resource.scope_metrics for metric in scope.metrics)
-        for point in (point for metric in metrics if metric.name == PUSHED_METRIC for point in metric.gauge.data_points):
+        for point in (
+            point for metric in metrics if metric.name == PUSHED_METRIC for point in metric.gauge.data_points
+        ):
             yield Item(Kind.PUSHED_SAMPLE, f"{point.attributes[0].value.string_value} {point.as_int}")
 
 

@@ -145,7 +145,9 @@ class OrdinaryDay:
         remaining = max(self.rollout_deadline, self.restarts[-1].ended + TIMEOUT) - time.time()
         self.was_rolled_out = False
         with contextlib.suppress(pytest.fail.Exception):
-            self.was_rolled_out = wait_until(self.is_rolled_out, "the fleet is verified", remaining, interval=POLL_SECONDS)
+            self.was_rolled_out = wait_until(
+                self.is_rolled_out, "the fleet is verified", remaining, interval=POLL_SECONDS
+            )
 
         self.ended = time.time()
         self.workload.stop()
@@ -162,7 +164,9 @@ class OrdinaryDay:
         (self.directory / "scrapes.json").write_text(json.dumps(self.scrapes))
         with (self.directory / "requests.jsonl").open("w") as journal:
             journal.writelines(json.dumps(dataclasses.asdict(request)) + "\n" for request in requests)
-        print(f"\n{len(logs)} pods, {sum(log.rotations for log in logs)} log rotations, {len(self.workload.created)} items")
+        print(
+            f"\n{len(logs)} pods, {sum(log.rotations for log in logs)} log rotations, {len(self.workload.created)} items"
+        )
         print("Backend responses:", dict(sorted(Counter(request.status for request in requests).items())))
         print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs")
 

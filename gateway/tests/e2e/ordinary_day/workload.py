@@ -91,7 +91,16 @@ class Workload:
     def run_application(self, host: Host, tenant: str, protocol: str) -> None:
         name = f"app-{tenant}-on-{host.name}"
         journal = host.directory / f"{name}.jsonl"
-        command = [*host.prefix, SDKS.path / "bin/python", "-B", "-m", "e2e.ordinary_day.application", name, tenant, protocol]
+        command = [
+            *host.prefix,
+            SDKS.path / "bin/python",
+            "-B",
+            "-m",
+            "e2e.ordinary_day.application",
+            name,
+            tenant,
+            protocol,
+        ]
         with journal.open("a") as output:
             options = {"environment": {"PYTHONPATH": E2E.parent}, "stdin": subprocess.PIPE, "stdout": output}
             process = self.testbed.process(*command, name=name, **options)

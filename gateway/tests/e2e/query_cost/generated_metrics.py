@@ -5,7 +5,7 @@ import math
 import random
 from dataclasses import dataclass
 
-from query_commands import (
+from e2e.query_cost.query_commands import (
     format_block,
     format_drop,
     format_label_drop,

@@ -2,13 +2,13 @@
 
 import json
 import re
-import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-PROMETHEUS = "prometheus-3.14"
+from e2e.harness import run
+
 TOLERANCE = 0.1
-COMMAND_TIMEOUT = 300
+NODE_FLAGS = {"stability.level": "public-preview"}
 # A source that forwards to these feeds both backends.
 RECEIVERS = "[prometheus.remote_write.full.receiver, prometheus.aggregate.reduced.receiver]"
 
@@ -78,10 +78,9 @@ class ValidationResult:
     warnings: str
 
 
-def validate(corten: str, queries: Path, config: str) -> ValidationResult:
+def validate(corten: Path, queries: Path, config: str) -> ValidationResult:
     """Fails if the configuration has an error that is unrelated to the queries."""
-    command = [corten, "validate", f"--queries={queries}", "--output=json", "-"]
-    process = subprocess.run(command, input=config, capture_output=True, text=True, timeout=COMMAND_TIMEOUT, check=False)
+    process = run(corten, "validate", f"--queries={queries}", "--output=json", "-", input=config, check=False)
     assert process.stdout, process.stderr
 
     lines: dict[str, list[str]] = {"error": [], "warning": []}

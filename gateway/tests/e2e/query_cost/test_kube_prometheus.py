@@ -1,26 +1,36 @@
-"""Applies the rules that Corten suggests for kube-prometheus, and compares its queries with and without them.
+"""The rules that `corten cost suggest` prints for kube-prometheus remove 80% of the series, and change no query.
 
 One node writes each scrape to two Prometheus servers, which evaluate the rules of kube-prometheus. It scrapes
 kube-apiserver, a node exporter and the server that receives all series.
+
+KUBE_PROMETHEUS=DIR is its `manifests` directory. ARGS: --seconds 660 is the duration of the scrapes.
+Takes 13 minutes.
 """
 
 import argparse
 import itertools
+import os
 import re
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from aggregation.servers import Prometheus, Testbed, call, free_port, wait_until
-from kubernetes.cluster import Cluster
-from log_budget.servers import CortenNode
-from query_commands import (
-    COMMAND_TIMEOUT,
-    PROMETHEUS,
+import pytest
+
+from e2e.aggregation.servers import Prometheus
+from e2e.harness import REPOSITORY, Testbed, Tool, free_port, run, wait_until
+from e2e.harness.programs import KUBERNETES, PROMETHEUS_3
+from e2e.kubernetes.cluster import (
+    ADMIN_TOKEN,
+    ApiServer,
+    collection_path,
+    create_bridge,
+    object_path,
+)
+from e2e.query_cost.query_commands import (
+    NODE_FLAGS,
     RECEIVERS,
     SuggestedRules,
     format_block,
@@ -31,6 +41,16 @@ from query_commands import (
     parse_suggestions,
     validate,
 )
+
+NODE_EXPORTER = Tool.go("go/node-exporter", "github.com/prometheus/node_exporter@v1.10.2")
+pytestmark = [
+    pytest.mark.suite("query-cost"),
+    pytest.mark.manual(
+        "needs a checkout of kube-prometheus; the query-pairs suite checks generated queries without one"
+    ),
+    pytest.mark.needs(KUBERNETES, NODE_EXPORTER, PROMETHEUS_3),
+    pytest.mark.namespaces("net"),
+]
 
 SAVING_MIN = 0.8
 PREDICTION_ERROR_MAX = 0.05
@@ -57,7 +77,9 @@ HARMFUL_RULES = [
         'rule "instance:node_num_cpu:sum"',
     ),
     (
-        format_block("rule", match="apiserver_request_total", type="counter", by=["cluster", "job", "resource", "verb"]),
+        format_block(
+            "rule", match="apiserver_request_total", type="counter", by=["cluster", "job", "resource", "verb"]
+        ),
         'rule "apiserver_request:burnrate1h"',
     ),
     (
@@ -88,7 +110,11 @@ class ScrapeTarget:
         return {"cluster": "test", "instance": self.instance, "job": self.job, "namespace": self.namespace}
 
     def prometheus_config(self) -> dict[str, object]:
-        login = {"scheme": "https", "authorization": {"credentials": "admin"}, "tls_config": {"ca_file": self.ca_file}}
+        login = {
+            "scheme": "https",
+            "authorization": {"credentials": ADMIN_TOKEN},
+            "tls_config": {"ca_file": self.ca_file},
+        }
         targets = [{"targets": [f"127.0.0.1:{self.port}"], "labels": self.labels()}]
         config = {"job_name": self.job, "scrape_interval": self.interval, "static_configs": targets}
         return config | login if self.ca_file else config
@@ -96,7 +122,7 @@ class ScrapeTarget:
     def corten_config(self) -> str:
         labels = {"__address__": f"127.0.0.1:{self.port}", **self.labels()}
         target = ", ".join(f'{name} = "{value}"' for name, value in labels.items())
-        login = f'scheme = "https"\nbearer_token = "admin"\ntls_config {{ ca_file = "{self.ca_file}" }}'
+        login = f'scheme = "https"\nbearer_token = "{ADMIN_TOKEN}"\ntls_config {{ ca_file = "{self.ca_file}" }}'
         return f"""
             prometheus.scrape "{self.job.replace("-", "_")}" {{
                 targets         = [{{{target}}}]
@@ -107,40 +133,34 @@ class ScrapeTarget:
         """
 
 
-def send_requests(cluster: Cluster, stopped: threading.Event) -> None:
+def send_requests(api: ApiServer, stopped: threading.Event) -> None:
     """Sends six requests a second, one of which gets a 404."""
     started = time.monotonic()
     for number in itertools.count(1):
         config_map = {"kind": "ConfigMap", "metadata": {"name": f"load-{number}"}}
-        path = cluster.path(config_map)
-        cluster.create(config_map)
-        cluster.replace({**config_map, "data": {"key": "value"}})
-        cluster.ask("GET", f"{path}/load-{number}")
-        cluster.ask("GET", path)
-        cluster.delete(config_map)
-        cluster.ask("GET", f"{path}/load-{number}")
+        api.create(config_map)
+        api.request("PUT", object_path(config_map), {**config_map, "data": {"key": "value"}})
+        api.request("GET", object_path(config_map), check=False)
+        api.request("GET", collection_path(config_map), check=False)
+        api.delete(config_map)
+        api.request("GET", object_path(config_map), check=False)
         if stopped.wait(started + number - time.monotonic()):
             return
 
 
 def start_api_server(testbed: Testbed) -> tuple[ScrapeTarget, Future[None]]:
     """Returns the target, and the task that sends its load."""
-    cluster = Cluster(testbed.directory, testbed.enter_context((testbed.directory / "kubernetes.log").open("w")))
-    testbed.callback(cluster.end)
-    cluster.save_token("unused")
-    cluster.start()
-    wait_until("the default namespace exists", lambda: cluster.ask("GET", "/api/v1/namespaces/default"))
-
+    create_bridge(testbed)
+    api = ApiServer(testbed).start()
     stopped = threading.Event()
-    load = testbed.enter_context(ThreadPoolExecutor()).submit(send_requests, cluster, stopped)
+    load = testbed.enter_context(ThreadPoolExecutor()).submit(send_requests, api, stopped)
     testbed.callback(stopped.set)
-    return ScrapeTarget("apiserver", "control-plane:6443", "default", cluster.port, "30s", cluster.authority), load
+    return ScrapeTarget("apiserver", "control-plane:6443", "default", api.port, "30s", api.certificates.ca_file), load
 
 
-def start_node_exporter(testbed: Testbed, binary: str) -> ScrapeTarget:
+def start_node_exporter(testbed: Testbed) -> ScrapeTarget:
     port = free_port()
-    testbed.spawn("node-exporter", [binary, f"--web.listen-address=127.0.0.1:{port}"])
-    wait_until("the node exporter is ready", lambda: call(port, "/"))
+    testbed.process(NODE_EXPORTER.path, f"--web.listen-address=127.0.0.1:{port}", ready=port)
     return ScrapeTarget("node-exporter", "node-1", "monitoring", port, "15s")
 
 
@@ -150,100 +170,99 @@ def start_backends(testbed: Testbed, manifests: Path) -> tuple[Prometheus, Prome
         _, _, groups = manifest.read_text().partition("\nspec:\n")
         (testbed.directory / f"{manifest.stem}.rules").write_text(groups)
     config = {"global": {"evaluation_interval": "30s", "rule_query_offset": "100s"}, "rule_files": ["*.rules"]}
-    return Prometheus(testbed, "full", config, PROMETHEUS), Prometheus(testbed, "reduced", config, PROMETHEUS)
+    return Prometheus(testbed, "full", config, PROMETHEUS_3.path), Prometheus(
+        testbed, "reduced", config, PROMETHEUS_3.path
+    )
 
 
 def suggest_rules(testbed: Testbed, manifests: Path, targets: list[ScrapeTarget]) -> SuggestedRules:
     """Reads a server that scrapes, because one that only receives remote write serves no metadata."""
     config = {"scrape_configs": [target.prometheus_config() for target in targets]}
-    scraper = Prometheus(testbed, "scraper", config, PROMETHEUS)
+    scraper = Prometheus(testbed, "scraper", config, PROMETHEUS_3.path)
     # The first scrape of a server creates the series that describe scrapes of it.
-    wait_until("each target was scraped twice", lambda: len(scraper.query("sum_over_time(up[5m]) >= 2")) == len(targets))
-    command = [testbed.corten, "cost", "suggest", f"--queries={manifests}", scraper.url]
-    output = subprocess.check_output(command, text=True, timeout=COMMAND_TIMEOUT)
+    wait_until(
+        lambda: len(scraper.query("sum_over_time(up[5m]) >= 2")) == len(targets), "each target was scraped twice", 180
+    )
+    output = run(testbed.corten, "cost", "suggest", f"--queries={manifests}", scraper.url).stdout
     scraper.process.kill()
     return parse_suggestions(output)
 
 
-def check_harmful_rules(corten: str, manifests: Path, suggested: SuggestedRules) -> list[str]:
-    """Adds each harmful rule to the suggested ones."""
-    failures = []
-    for rule, query in HARMFUL_RULES:
-        config = format_pipelines([rule, *suggested.blocks], "http://127.0.0.1:1", "http://127.0.0.1:2")
-        errors = validate(corten, manifests, config).errors
-        if query not in errors:
-            failures.append(f"validate does not name {query} for\n{rule}\n{errors}")
-    print(f"harmful rules refused, naming the query: {len(HARMFUL_RULES) - len(failures)} of {len(HARMFUL_RULES)}")
-    return failures
+class ReducedScrapes:
+    """Scrapes the targets, and applies the suggested rules for one of the two backends."""
+
+    def __init__(self, testbed: Testbed, manifests: Path) -> None:
+        api_server, self.load = start_api_server(testbed)
+        self.full, self.reduced = start_backends(testbed, manifests)
+        prometheus = ScrapeTarget("prometheus-k8s", "prometheus-k8s-0:9090", "monitoring", self.full.port, "30s")
+        targets = [api_server, start_node_exporter(testbed), prometheus]
+
+        self.suggested = suggest_rules(testbed, manifests, targets)
+        self.config = format_pipelines(self.suggested.blocks, self.full.write_url, self.reduced.write_url)
+        self.config += "".join(target.corten_config() for target in targets)
+        testbed.node(self.config, flags=NODE_FLAGS)
+        self.started = time.time()
 
 
-def check_saving(full: Prometheus, reduced: Prometheus) -> list[str]:
-    at = time.time() - COMPARISON_DELAY
-    before, after = (backend.value('count({__name__=~".+"})', at) for backend in (full, reduced))
-    print(f"all series: {before:.0f} before, {after:.0f} after ({1 - after / before:.1%} fewer)")
-    return [f"the rules remove less than {SAVING_MIN:.0%} of the series"] if 1 - after / before < SAVING_MIN else []
+@pytest.fixture(scope="module")
+def manifests():
+    assert os.environ.get("KUBE_PROMETHEUS"), "set KUBE_PROMETHEUS to the directory `manifests` of kube-prometheus"
+    return REPOSITORY / os.environ["KUBE_PROMETHEUS"]
 
 
-def check_prediction(full: Prometheus, reduced: Prometheus, suggested: SuggestedRules, at: float) -> list[str]:
-    failures = []
+@pytest.fixture(scope="module")
+def scrapes(manifests, module_testbed):
+    return ReducedScrapes(module_testbed, manifests)
+
+
+@pytest.fixture(scope="module")
+def finished_scrapes(scrapes, arguments):
+    parser = argparse.ArgumentParser()
+    # A range of five minutes, in a group with an interval of three, two minutes in the past.
+    parser.add_argument("--seconds", type=int, default=660)
+    time.sleep(max(0, scrapes.started + parser.parse_args(arguments).seconds - time.time()))
+    assert not scrapes.load.done(), scrapes.load.exception()
+    return scrapes
+
+
+def test_validate_accepts_the_suggested_rules(corten, manifests, scrapes):
+    result = validate(corten, manifests, scrapes.config)
+    assert not result.errors
+    assert "cannot judge" not in result.warnings
+    print(f"\nsuggested rules that validate accepts: {len(scrapes.suggested.blocks)}")
+
+
+@pytest.mark.parametrize(("rule", "query"), HARMFUL_RULES, ids=[query.split('"')[1] for _, query in HARMFUL_RULES])
+def test_validate_names_the_query_that_a_further_rule_breaks(corten, manifests, scrapes, rule, query):
+    config = format_pipelines([rule, *scrapes.suggested.blocks], "http://127.0.0.1:1", "http://127.0.0.1:2")
+    assert query in validate(corten, manifests, config).errors
+
+
+@pytest.mark.parametrize(("backend", "prediction"), [("full", "series_before"), ("reduced", "series_after")])
+def test_suggest_predicts_the_number_of_series(finished_scrapes, backend, prediction):
     # The server that `suggest` read evaluates no rules.
     scraped = 'count({__name__=~"[^:]+", __name__!~"ALERTS.*"})'
-    for name, backend, predicted in ("full", full, suggested.series_before), ("reduced", reduced, suggested.series_after):
-        counted = backend.value(scraped, at)
-        print(f"scraped series in the {name} backend: {counted:.0f}, predicted: {predicted}")
-        if abs(counted - predicted) > PREDICTION_ERROR_MAX * counted:
-            failures.append(f"the prediction for the {name} backend is off by more than {PREDICTION_ERROR_MAX:.0%}")
-    return failures
+    counted = getattr(finished_scrapes, backend).value(scraped, finished_scrapes.started + PREDICTION_SECONDS)
+    predicted = getattr(finished_scrapes.suggested, prediction)
+    print(f"\nscraped series in the {backend} backend: {counted:.0f}, predicted: {predicted}")
+    assert abs(counted - predicted) <= PREDICTION_ERROR_MAX * counted
 
 
-def check_queries(corten: str, manifests: Path, full: Prometheus, reduced: Prometheus) -> list[str]:
-    command = [corten, "compare", "queries", f"--queries={manifests}", f"--delay={COMPARISON_DELAY}s", full.url, reduced.url]
-    process = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=COMMAND_TIMEOUT, check=False)
-    print(process.stdout, end="")
+def test_rules_remove_most_series(finished_scrapes):
+    at, backends = time.time() - COMPARISON_DELAY, (finished_scrapes.full, finished_scrapes.reduced)
+    before, after = (backend.value('count({__name__=~".+"})', at) for backend in backends)
+    print(f"\nall series: {before:.0f} before, {after:.0f} after ({1 - after / before:.1%} fewer)")
+    assert 1 - after / before >= SAVING_MIN
+
+
+def test_queries_have_the_same_results(corten, manifests, finished_scrapes):
+    urls = (finished_scrapes.full.url, finished_scrapes.reduced.url)
+    process = run(
+        corten, "compare", "queries", f"--queries={manifests}", f"--delay={COMPARISON_DELAY}s", *urls, check=False
+    )
+    print(f"\n{process.stdout}")
     totals = re.search(r"(\d+) of (\d+) queries with data differ by more than 10 %", process.stdout)
     origins = re.findall(r"(?m)^differs: (.*)", process.stdout)
     assert totals and int(totals[1]) == len(origins) and process.returncode == (1 if origins else 0), process
-
-    failures = [f"the result differs: {origin}" for origin in origins if not ABOUT_PROMETHEUS.search(origin)]
-    if int(totals[2]) < QUERIES_WITH_DATA_MIN:
-        failures.append(f"fewer than {QUERIES_WITH_DATA_MIN} queries have data")
-    return failures
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten")
-    parser.add_argument("node_exporter")
-    parser.add_argument("manifests", type=Path)
-    # A range of five minutes, in a group with an interval of three, two minutes in the past.
-    parser.add_argument("--seconds", type=int, default=660, help="duration of the scrapes before the comparison")
-    options = parser.parse_args()
-
-    with Testbed(options.corten) as testbed:
-        api_server, load = start_api_server(testbed)
-        full, reduced = start_backends(testbed, options.manifests)
-        prometheus = ScrapeTarget("prometheus-k8s", "prometheus-k8s-0:9090", "monitoring", full.port, "30s")
-        targets = [api_server, start_node_exporter(testbed, options.node_exporter), prometheus]
-
-        suggested = suggest_rules(testbed, options.manifests, targets)
-        config = format_pipelines(suggested.blocks, full.write_url, reduced.write_url)
-        config += "".join(target.corten_config() for target in targets)
-        result = validate(testbed.corten, options.manifests, config)
-        assert not result.errors and "cannot judge" not in result.warnings, result
-        print(f"suggested rules that validate accepts: {len(suggested.blocks)}", flush=True)
-
-        CortenNode(testbed.corten, testbed.directory / "corten", config, testbed).start()
-        started = time.time()
-        failures = check_harmful_rules(testbed.corten, options.manifests, suggested)
-        time.sleep(max(0, started + options.seconds - time.time()))
-        assert not load.done(), load.exception()
-
-        failures += check_prediction(full, reduced, suggested, started + PREDICTION_SECONDS)
-        failures += check_saving(full, reduced)
-        failures += check_queries(testbed.corten, options.manifests, full, reduced)
-    if failures:
-        sys.exit("\n".join(failures))
-
-
-if __name__ == "__main__":
-    main()
+    assert not [origin for origin in origins if not ABOUT_PROMETHEUS.search(origin)]
+    assert int(totals[2]) >= QUERIES_WITH_DATA_MIN

@@ -1,22 +1,22 @@
-"""Checks that `corten cost suggest` counts a million series exactly, and reports its time and peak memory."""
+"""`corten cost suggest` counts a million series exactly. Also reports its time and peak memory."""
 
 import itertools
 import json
 import os
 import re
-import sys
 import time
 from collections.abc import Iterator
 
-import wire
-from aggregation.servers import (
-    Prometheus,
-    Testbed,
-    read_metric,
-    remote_write,
-    wait_until,
-)
-from query_commands import PROMETHEUS, parse_suggestions
+import cramjam
+import pytest
+
+from e2e.aggregation.servers import Prometheus, remote_write
+from e2e.harness import Response, http, wait_until, wire
+from e2e.harness.node import parse_metrics
+from e2e.harness.programs import PROMETHEUS_3
+from e2e.query_cost.query_commands import parse_suggestions
+
+pytestmark = [pytest.mark.suite("query-pairs", part="backends"), pytest.mark.needs(PROMETHEUS_3)]
 
 # The large metric needs several pages, and so does its first route.
 ROUTE_SERIES = [200_000] + [4_000] * 100
@@ -43,37 +43,34 @@ def write_series(backend: Prometheus) -> None:
     while batch := list(itertools.islice(labels, REQUEST_SERIES)):
         sample = wire.sample(1, int(time.time() * 1000))
         body = b"".join(wire.field(1, series + sample) for series in batch)
-        remote_write(backend.port, wire.snappy(body), "/api/v1/write")
+        remote_write(backend.write_url, cramjam.snappy.compress_raw(body))
 
 
-def main() -> None:
-    with Testbed(sys.argv[1]) as testbed:
-        # The type comes from a target, because Prometheus serves no metadata of remote write.
-        port = testbed.serve(lambda *_: (200, b"# TYPE requests_total counter\nrequests_total 1\n"))
-        target = {"job_name": "metadata", "scrape_interval": "5s", "static_configs": [{"targets": [f"127.0.0.1:{port}"]}]}
-        backend = Prometheus(testbed, "prometheus", {"scrape_configs": [target]}, PROMETHEUS)
-        wait_until("the target was scraped", lambda: backend.query("requests_total"))
-        write_series(backend)
+def test_suggest_counts_a_million_series_exactly(testbed, corten):
+    # The type comes from a target, because Prometheus serves no metadata of remote write.
+    page = Response(
+        200, "# TYPE requests_total counter\nrequests_total 1\n", {"Content-Type": "text/plain; version=0.0.4"}
+    )
+    target = testbed.backend(lambda _: page)
+    job = {"job_name": "metadata", "scrape_interval": "5s", "static_configs": [{"targets": [target.address]}]}
+    backend = Prometheus(testbed, "prometheus", {"scrape_configs": [job]}, PROMETHEUS_3.path)
+    wait_until(lambda: backend.query("requests_total"), "the target was scraped", 180)
+    write_series(backend)
 
-        queries = testbed.directory / "queries.json"
-        queries.write_text(json.dumps({"panels": [{"expr": "sum by (route) (rate(requests_total[5m]))"}]}))
-        command = [testbed.corten, "cost", "suggest", f"--queries={queries}", backend.url]
-        started = time.monotonic()
-        process = testbed.spawn("suggest", command)
-        _, status, usage = os.wait4(process.pid, 0)
-        seconds = time.monotonic() - started
-        output = (testbed.directory / "suggest.log").read_text()
-        assert status == 0, output
+    queries = testbed.directory / "queries.json"
+    queries.write_text(json.dumps({"panels": [{"expr": "sum by (route) (rate(requests_total[5m]))"}]}))
+    started = time.monotonic()
+    process = testbed.process(corten, "cost", "suggest", f"--queries={queries}", backend.url)
+    _, status, usage = os.wait4(process.pid, 0)
+    seconds, output = time.monotonic() - started, process.output()
+    assert status == 0, output
 
-        counted = parse_suggestions(output).series_before
-        print(f"{counted} series in {seconds:.0f} s, {usage.ru_utime + usage.ru_stime:.0f} s of CPU time")
-        print(f"peak resident memory: {usage.ru_maxrss / 1024:.0f} MiB")
-        assert counted == read_metric(backend.port, r"prometheus_tsdb_head_series\b") > 1_000_000, output
-        dropped = {name: int(count) for name, count in re.findall(r'"((?:small|medium)\w*)", +// (\d+)', output)}
-        assert dropped == SMALL_METRICS, output
-        # The scraped series is the only one with a `job`, which no rule removes.
-        assert f"// Series: {sum(ROUTE_SERIES) + 1} before, {len(ROUTE_SERIES) + 1} after." in output, output
-
-
-if __name__ == "__main__":
-    main()
+    counted = parse_suggestions(output).series_before
+    print(f"\n{counted} series in {seconds:.0f} s, {usage.ru_utime + usage.ru_stime:.0f} s of CPU time")
+    print(f"peak resident memory: {usage.ru_maxrss / 1024:.0f} MiB")
+    [head_series] = parse_metrics(http(f"{backend.url}/metrics").text, "prometheus_tsdb_head_series ")
+    assert counted == head_series.value > 1_000_000, output
+    dropped = {name: int(count) for name, count in re.findall(r'"((?:small|medium)\w*)", +// (\d+)', output)}
+    assert dropped == SMALL_METRICS, output
+    # The scraped series is the only one with a `job`, which no rule removes.
+    assert f"// Series: {sum(ROUTE_SERIES) + 1} before, {len(ROUTE_SERIES) + 1} after." in output, output

@@ -1,43 +1,45 @@
-"""Checks that no pair of a query and a rule that `corten validate` accepts has another result with the rule.
+"""No pair of a query and a rule that `corten validate` accepts has another result with the rule.
 
 Corten writes the same samples to two Prometheus servers, and applies all rules for one of them. The results are
 compared here, so that the check does not depend on `corten compare`.
 
 Prometheus rejects a whole request if two of its series collide. The rules that may cause that run on a second node,
 which logs those errors, so that they cannot affect the other pairs.
+
+ARGS: --seed 1 selects the pairs, and --rules 160 is the number of rules, each with five queries.
 """
 
 import argparse
 import json
 import math
 import random
-import sys
 import time
-import urllib.error
-import urllib.parse
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-import wire
-from aggregation.servers import (
-    Prometheus,
-    Testbed,
-    call,
-    free_port,
-    remote_write,
-    wait_until,
+import cramjam
+import pytest
+
+from e2e.aggregation.servers import Prometheus, remote_write
+from e2e.harness import Testbed, free_port, http, wait_until, wire
+from e2e.harness.programs import PROMETHEUS_3
+from e2e.query_cost.generated_metrics import (
+    HISTORY,
+    INTERVAL,
+    GeneratedMetric,
+    InputSeries,
 )
-from generated_metrics import HISTORY, INTERVAL, GeneratedMetric, InputSeries
-from log_budget.servers import CortenNode
-from query_commands import (
-    PROMETHEUS,
+from e2e.query_cost.query_commands import (
+    NODE_FLAGS,
     RECEIVERS,
     TOLERANCE,
     format_block,
     format_pipelines,
     validate,
 )
+
+pytestmark = [pytest.mark.suite("query-pairs", part="backends"), pytest.mark.needs(PROMETHEUS_3)]
 
 QUERIES_PER_RULE = 5
 SETTINGS = f'interval = "{INTERVAL}s"\ndelay = "10s"'
@@ -69,12 +71,14 @@ def format_source(port: int) -> str:
     """
 
 
-def start_node(testbed: Testbed, name: str, metrics: list[GeneratedMetric], full: Prometheus, reduced: Prometheus) -> int:
+def start_node(
+    testbed: Testbed, name: str, metrics: list[GeneratedMetric], full: Prometheus, reduced: Prometheus
+) -> int:
     """Returns the port that receives remote write."""
     port = free_port()
     rules = [metric.rule for metric in metrics] + [format_block("rule", match="clock", type="gauge", by=["job"])]
     config = format_source(port) + format_pipelines(rules, full.write_url, reduced.write_url, SETTINGS)
-    CortenNode(testbed.corten, testbed.directory / f"node-{name}", config, testbed).start()
+    testbed.node(config, name=name, flags=NODE_FLAGS)
     return port
 
 
@@ -89,7 +93,7 @@ def send_samples(port: int, metrics: list[GeneratedMetric], start: float) -> Non
         timestamp = int((start + elapsed) * 1000)
         samples = (wire.sample(series.value(elapsed), timestamp) for series in all_series)
         body = b"".join(wire.field(1, head + sample) for head, sample in zip(labels, samples, strict=True))
-        remote_write(port, wire.snappy(body))
+        remote_write(f"http://127.0.0.1:{port}/api/v1/metrics/write", cramjam.snappy.compress_raw(body))
 
 
 def find_verdict(testbed: Testbed, pair: QueryPair) -> str:
@@ -104,12 +108,12 @@ def find_verdict(testbed: Testbed, pair: QueryPair) -> str:
 
 
 def evaluate(backend: Prometheus, query: str, at: float) -> QueryResult:
-    try:
-        data = json.loads(call(backend.port, f"/api/v1/query?{urllib.parse.urlencode({'query': query, 'time': at})}"))["data"]
-    except urllib.error.HTTPError as error:
+    response = http(f"{backend.url}/api/v1/query", params={"query": query, "time": at}, timeout=60, check=False)
+    if not response.ok:
         # A 400 would be an invalid query, and so a bug in the generator.
-        assert error.code == 422, f"{query}: {error.read()!r}"
+        assert response.status_code == 422, f"{query}: {response.text}"
         return None
+    data = response.json()["data"]
     result = [{"metric": {}, "value": data["result"]}] if data["resultType"] == "scalar" else data["result"]
     return {json.dumps(series["metric"], sort_keys=True): float(series["value"][1]) for series in result}
 
@@ -123,12 +127,11 @@ def results_agree(one: QueryResult, other: QueryResult) -> bool:
     )
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten")
+def test_accepted_rules_change_no_result(testbed, arguments):
+    parser = argparse.ArgumentParser()
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--rules", type=int, default=160)
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
 
     generator = random.Random(options.seed)
     metrics = [GeneratedMetric(number, generator) for number in range(options.rules)]
@@ -143,35 +146,30 @@ def main() -> None:
     }
 
     outcomes: Counter[tuple[str, str]] = Counter()
-    with Testbed(options.corten) as testbed:
-        full, reduced = (Prometheus(testbed, name, binary=PROMETHEUS) for name in ("full", "reduced"))
-        ports = {name: start_node(testbed, name, group, full, reduced) for name, group in groups.items()}
+    full, reduced = (Prometheus(testbed, name, binary=PROMETHEUS_3.path) for name in ("full", "reduced"))
+    ports = {name: start_node(testbed, name, group, full, reduced) for name, group in groups.items()}
 
-        start = time.time()
-        with ThreadPoolExecutor() as pool:
-            senders = [pool.submit(send_samples, ports[name], group, start) for name, group in groups.items()]
-            verdicts = [find_verdict(testbed, pair) for pair in pairs]
-        for sender in senders:
-            sender.result()
-        arrived = f"count(timestamp(clock) > {start + EVALUATION_END + INTERVAL}) == {len(groups)}"
-        wait_until("both backends have the last window", lambda: full.query(arrived) and reduced.query(arrived))
+    start = time.time()
+    with ThreadPoolExecutor() as pool:
+        senders = [pool.submit(send_samples, ports[name], group, start) for name, group in groups.items()]
+        verdicts = [find_verdict(testbed, pair) for pair in pairs]
+    for sender in senders:
+        sender.result()
+    arrived = f"count(timestamp(clock) > {start + EVALUATION_END + INTERVAL}) == {len(groups)}"
+    wait_until(lambda: full.query(arrived) and reduced.query(arrived), "both backends have the last window", 180)
 
-        for pair, verdict in zip(pairs, verdicts, strict=True):
-            one, other = (evaluate(backend, pair.query, start + pair.elapsed) for backend in (full, reduced))
-            outcome = "differ" if not results_agree(one, other) else "agree" if one else "have no data"
-            outcomes[verdict, outcome] += 1
-            if (verdict, outcome) == ("accepted", "differ"):
-                print(f"{pair.query}\n{pair.rule}\n  without the rule: {one}\n  with the rule:    {other}\n")
+    for pair, verdict in zip(pairs, verdicts, strict=True):
+        one, other = (evaluate(backend, pair.query, start + pair.elapsed) for backend in (full, reduced))
+        outcome = "differ" if not results_agree(one, other) else "agree" if one else "have no data"
+        outcomes[verdict, outcome] += 1
+        if (verdict, outcome) == ("accepted", "differ"):
+            print(f"{pair.query}\n{pair.rule}\n  without the rule: {one}\n  with the rule:    {other}\n")
 
-    print(f"seed {options.seed}: {len(pairs)} pairs, {len(metrics)} rules, {sum(len(it.series) for it in metrics)} series")
+    print(
+        f"seed {options.seed}: {len(pairs)} pairs, {len(metrics)} rules, {sum(len(it.series) for it in metrics)} series"
+    )
     for verdict in "accepted", "refused", "not judged":
         counts = ", ".join(f"{outcomes[verdict, outcome]} {outcome}" for outcome in ("agree", "differ", "have no data"))
         print(f"{verdict}: {counts}")
-    if outcomes["accepted", "differ"]:
-        sys.exit("validate accepts rules that change a result")
-    if outcomes["accepted", "agree"] < ACCEPTED_SHARE_MIN * len(pairs):
-        sys.exit(f"fewer than {ACCEPTED_SHARE_MIN:.0%} of the pairs are accepted and have data")
-
-
-if __name__ == "__main__":
-    main()
+    assert not outcomes["accepted", "differ"], "validate accepts rules that change a result"
+    assert outcomes["accepted", "agree"] >= ACCEPTED_SHARE_MIN * len(pairs), "too few pairs are accepted and have data"

@@ -1,61 +1,50 @@
-"""Starts a cluster with one emulated node, and runs the scenarios in it. `run` provides the namespaces."""
+"""The cluster that the tests of this suite share. See README.md."""
 
-import argparse
 import contextlib
 import os
-import sys
-import tempfile
-from pathlib import Path
+import shutil
 
-from commands import CheckError, report, run, run_on_node
-from control_plane import create_network, start_control_plane, write_credentials
-from emulated_node import boot_node, build_disks, create_volumes, wait_for_node
-from hybrid import check_hybrid
-from log_rotation import check_log_rotation
-from numbered_items import RecordingBackend
+import pytest
 
-SCENARIOS = {"hybrid": check_hybrid, "log-rotation": check_log_rotation}
+from e2e.harness import REPOSITORY, launch
+from e2e.harness.fixtures import open_testbed
+from e2e.harness.tools import TOOLS
+from e2e.real_kubelet.commands import expect, run_on_node
+from e2e.real_kubelet.control_plane import start_control_plane
+from e2e.real_kubelet.emulated_node import boot_node, build_disks, create_volumes
 
-
-def print_diagnostics() -> None:
-    for log in sorted(Path().glob("*.log")):
-        print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
-    with contextlib.suppress(CheckError):
-        print(run("kubectl get pods --all-namespaces"))
-        print(run("kubectl get events --all-namespaces --field-selector=type=Warning"))
-    with contextlib.suppress(CheckError, OSError):
-        print(run_on_node("tail --lines=20 /var/log/*.txt /var/log/pods/*_corten*/*/*.log || true"))
+session_testbed = pytest.fixture(open_testbed, name="session_testbed", scope="session")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("corten", "debian", "image"):
-        parser.add_argument(name, type=Path)
-    parser.add_argument("scenarios", nargs="*", help=" or ".join(SCENARIOS))
-    options = parser.parse_args()
-    if unknown := set(options.scenarios) - SCENARIOS.keys():
-        parser.error(f"unknown scenario {min(unknown)}: expected {' or '.join(SCENARIOS)}")
-
-    # The servers write to the directory until this process has ended.
-    with tempfile.TemporaryDirectory(prefix="real-kubelet-", ignore_cleanup_errors=True) as work:
-        os.chdir(work)
-        os.environ.update(HOME=work, KUBECONFIG=f"{work}/admin.conf")
-        try:
-            create_network()
-            write_credentials()
-            build_disks(options.debian, options.image)
-            boot_node(options.debian)
-            start_control_plane()
-            create_volumes()
-            wait_for_node()
-            backend = RecordingBackend()
-            for name in options.scenarios or SCENARIOS:
-                report(f"scenario {name}")
-                SCENARIOS[name](options.corten, backend)
-        except (CheckError, OSError) as error:
-            print_diagnostics()
-            sys.exit(f"FAILED: {error}")
+@pytest.fixture(scope="session")
+def corten(corten):
+    """Also builds the image, which needs the network. The harness requests this before it enters the namespaces."""
+    if not os.environ.get("IMAGE"):
+        directory = TOOLS / "kubelet-image"
+        shutil.rmtree(directory, ignore_errors=True)
+        launch("gateway/package/build", corten, directory, KINDS="image")
+        os.environ["IMAGE"] = str(next(directory.glob("*-image.tar")))
+    return corten
 
 
-if __name__ == "__main__":
-    main()
+@pytest.fixture(scope="session")
+def cluster(session_testbed):
+    api = start_control_plane(session_testbed)
+    build_disks(session_testbed.directory, api, REPOSITORY / os.environ["IMAGE"])
+    boot_node(session_testbed)
+    create_volumes(api)
+    expect(lambda: api.run("kubectl wait --for=condition=Ready node/node-1 --timeout=60s"), "the node is ready")
+    return api
+
+
+@pytest.fixture
+def api(cluster, request):
+    """The API server. After a failure, prints the state of the cluster."""
+    failures = request.session.testsfailed
+    yield cluster
+    if request.session.testsfailed > failures:
+        with contextlib.suppress(OSError):
+            print(cluster.run("kubectl get pods --all-namespaces"))
+            print(cluster.run("kubectl get events --all-namespaces --field-selector=type=Warning"))
+        with contextlib.suppress(OSError):
+            print(run_on_node("tail --lines=20 /var/log/*.txt /var/log/pods/*_corten*/*/*.log || true"))

@@ -11,16 +11,22 @@ import shutil
 import tarfile
 from pathlib import Path
 
-from commands import HOST, NODE, POD_NETWORK, create, expect, run, start
+from e2e.harness import Testbed, Tool, run
+from e2e.kubernetes.cluster import ApiServer
+from e2e.real_kubelet.commands import HOST, NODE, POD_NETWORK, TIMEOUT
 
+PACKAGES = "busybox-static,conntrack,containerd,containernetworking-plugins,crun,iproute2,iptables,kmod,mount,socat"
+DEBIAN = Tool(
+    "kubelet-debian",
+    f'mmdebstrap --quiet --variant=essential --include={PACKAGES},linux-image-cloud-amd64 bookworm "$path"',
+    ["mmdebstrap"],
+)
 BUSYBOX_IMAGE = "busybox:test"
 LOG_BYTES_MAX = 64 << 10
 VOLUMES = ("vdb", "vdc", "vdd")
 # These features are slow to emulate.
 CPU = "max,la57=off,erms=off,avx2=off,avx=off,smap=off,pku=off"
-KERNEL_ARGUMENTS = (
-    "root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 mitigations=off init_on_alloc=0 nowatchdog apparmor=0 quiet"
-)
+KERNEL_ARGUMENTS = "root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 mitigations=off init_on_alloc=0 nowatchdog apparmor=0 quiet"
 CONTAINERD = f"""\
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -48,7 +54,9 @@ KUBELET = {
 NETWORK = {
     "cniVersion": "0.4.0",
     "name": "pods",
-    "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": "0.0.0.0/0"}]}}],
+    "plugins": [
+        {"type": "ptp", "ipam": {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": "0.0.0.0/0"}]}}
+    ],
 }
 # Runs in the node's file system, but natively, because unpacking an image takes minutes under emulation.
 IMPORT_IMAGES = """
@@ -79,7 +87,9 @@ def build_tar(files: dict[str, bytes], links: dict[str, str]) -> bytes:
 
 def build_busybox_image(busybox: Path) -> bytes:
     """The image of the pod sandboxes and of the test's own pods."""
-    layer = build_tar({"bin/busybox": busybox.read_bytes()}, {f"bin/{name}": "busybox" for name in ("cat", "sh", "sleep")})
+    layer = build_tar(
+        {"bin/busybox": busybox.read_bytes()}, {f"bin/{name}": "busybox" for name in ("cat", "sh", "sleep")}
+    )
     config = {
         "architecture": "amd64",
         "os": "linux",
@@ -91,9 +101,9 @@ def build_busybox_image(busybox: Path) -> bytes:
     return build_tar({"layer.tar": layer, **documents}, {})
 
 
-def build_disks(debian: Path, image: Path) -> None:
-    root = Path("root")
-    run("cp --archive --reflink=auto", debian, root)
+def build_disks(directory: Path, api: ApiServer, image: Path) -> None:
+    root = directory / "root"
+    run("cp", "--archive", "--reflink=auto", DEBIAN.path, root, timeout=TIMEOUT)
     for path, text in {
         "etc/cni/net.d/10-pods.conflist": json.dumps(NETWORK),
         "etc/containerd/config.toml": CONTAINERD,
@@ -107,9 +117,9 @@ def build_disks(debian: Path, image: Path) -> None:
         (root / path).unlink(missing_ok=True)
         (root / path).write_text(text)
     for name in ("admin.conf", "ca.crt", "kubelet.crt", "kubelet.key", "node.conf"):
-        shutil.copy(name, root / "etc/kubernetes")
+        shutil.copy(api.directory / name, root / "etc/kubernetes")
     for name in ("kubelet", "kube-proxy"):
-        shutil.copy(shutil.which(name) or name, root / "usr/local/bin")
+        shutil.copy(api.bin / name, root / "usr/local/bin")
     run("install", Path(__file__).with_name("node-init.sh"), root / "node-init")
 
     (root / "images").mkdir()
@@ -117,32 +127,31 @@ def build_disks(debian: Path, image: Path) -> None:
     (root / "images/busybox.tar").write_bytes(build_busybox_image(root / "bin/busybox"))
     # Mounts need a root that is a mount point.
     enter = f'mount --bind {root} {root} && exec chroot {root} /bin/bash -ec "$0"'
-    run("unshare --mount --pid --kill-child sh -c", enter, IMPORT_IMAGES)
+    run("unshare", "--mount", "--pid", "--kill-child", "sh", "-c", enter, IMPORT_IMAGES, timeout=TIMEOUT)
 
-    run(f"mke2fs -q -t ext4 -E lazy_itable_init=0 -d {root} vda.img 12G")
+    make_disk = ["mkfs.ext4", "-q", "-E", "lazy_itable_init=0"]
+    run(*make_disk, "-d", root, directory / "vda.img", "12G", timeout=TIMEOUT)
     shutil.rmtree(root)
     for volume in VOLUMES:
-        run(f"mke2fs -q -t ext4 -m 0 -E lazy_itable_init=0 {volume}.img 2G")
+        run(*make_disk, "-m", "0", directory / f"{volume}.img", "2G", timeout=TIMEOUT)
 
 
-def boot_node(debian: Path) -> None:
+def boot_node(testbed: Testbed) -> None:
     drives = " ".join(f"-drive file={disk}.img,format=raw,if=virtio,cache=unsafe" for disk in ("vda", *VOLUMES))
-    start(
-        "qemu",
-        f"""qemu-system-x86_64 -accel tcg,tb-size=1024 -cpu {CPU} -smp 1 -m 4096 -nodefaults -display none -no-reboot
+    command = f"""qemu-system-x86_64 -accel tcg,tb-size=1024 -cpu {CPU} -smp 1 -m 4096 -nodefaults -display none -no-reboot
         -serial file:console.log {drives} -device virtio-rng-pci
-        -netdev tap,id=net,ifname=tap0,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile=""",
-        *("-kernel", next(debian.glob("boot/vmlinuz-*"))),
-        *("-initrd", next(debian.glob("boot/initrd.img-*"))),
-        *("-append", KERNEL_ARGUMENTS),
-    )
+        -netdev tap,id=net,ifname=tap0,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile="""
+    kernel, initrd = (next(DEBIAN.path.glob(f"boot/{name}-*")) for name in ("vmlinuz", "initrd.img"))
+    testbed.process(*command.split(), "-kernel", kernel, "-initrd", initrd, "-append", KERNEL_ARGUMENTS)
 
 
-def create_volumes() -> None:
+def create_volumes(api: ApiServer) -> None:
     """Offers the node's disks as the default storage class. Their stated capacity fits the chart's claims."""
     metadata = {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
     provisioner = "kubernetes.io/no-provisioner"
-    create({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata, "provisioner": provisioner})
+    api.create(
+        {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata, "provisioner": provisioner}
+    )
     any_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
     for volume in VOLUMES:
         spec = {
@@ -152,8 +161,4 @@ def create_volumes() -> None:
             "nodeAffinity": {"required": {"nodeSelectorTerms": [any_node]}},
             "storageClassName": "local",
         }
-        create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": volume}, "spec": spec})
-
-
-def wait_for_node() -> None:
-    expect("the node is ready", lambda: run("kubectl wait --for=condition=Ready node/node-1 --timeout=60s"))
+        api.create({"kind": "PersistentVolume", "metadata": {"name": volume}, "spec": spec})

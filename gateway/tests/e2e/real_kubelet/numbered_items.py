@@ -1,18 +1,15 @@
 """Clients that send items with a marker such as `<span 7>`, and a backend that counts the markers in any protocol."""
 
-import gzip
-import json
 import re
 import threading
 import time
-import urllib.request
 from collections import Counter
-from http.client import HTTPException
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-import wire
-from commands import HOST
+import cramjam
+
+from e2e.harness import Request, Testbed, http
+from e2e.real_kubelet.commands import HOST
 
 BACKEND_PORT = 9000
 BACKEND_URL = f"http://{HOST}:{BACKEND_PORT}"
@@ -22,31 +19,18 @@ def find_numbers(kind: str, content: bytes) -> Counter[int]:
     return Counter(map(int, re.findall(rf"<{kind} (\d+)>".encode(), content)))
 
 
-class BackendHandler(BaseHTTPRequestHandler):
-    server: "RecordingBackend"
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        if self.headers["Content-Encoding"] == "gzip":
-            body = gzip.decompress(body)
-        elif self.path.endswith("/push"):
-            body = wire.unsnap(body)
-        self.server.requests.append((self.path, body))
-        self.send_response(200)
-        self.send_header("Content-Length", "0")
-        self.end_headers()
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-
-class RecordingBackend(ThreadingHTTPServer):
+class RecordingBackend:
     """Accepts OTLP/HTTP, and remote write and Loki pushes on paths that end in /push."""
 
-    def __init__(self) -> None:
-        super().__init__((HOST, BACKEND_PORT), BackendHandler)
+    def __init__(self, testbed: Testbed) -> None:
         self.requests: list[tuple[str, bytes]] = []
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        testbed.backend(self.record, host=HOST, port=BACKEND_PORT, keep_requests=False)
+
+    def record(self, request: Request) -> None:
+        # A Loki push is compressed without a Content-Encoding.
+        is_snappy = request.path.endswith("/push") and request.headers["Content-Encoding"] != "gzip"
+        body = bytes(cramjam.snappy.decompress_raw(request.body)) if is_snappy else request.decompressed()
+        self.requests.append((request.path, body))
 
     def content(self, path_prefix: str = "/") -> bytes:
         return b"".join(body for path, body in self.requests if path.startswith(path_prefix))
@@ -77,13 +61,11 @@ class NumberingClient:
     def send_until_stopped(self) -> None:
         while not self.stopping.wait(2):
             number = len(self.acknowledged) + self.failures
-            body = json.dumps(build_request(self.signal, f"<{self.kind} {number}>")).encode()
-            headers = {"Content-Type": "application/json"}
-            request = urllib.request.Request(f"http://{self.address}/v1/{self.signal}", body, headers)
+            request = build_request(self.signal, f"<{self.kind} {number}>")
             try:
-                urllib.request.urlopen(request, timeout=60).close()
+                http(f"http://{self.address}/v1/{self.signal}", json=request, timeout=60)
                 self.acknowledged.add(number)
-            except (HTTPException, OSError):
+            except OSError:
                 self.failures += 1
 
     def stop(self) -> None:

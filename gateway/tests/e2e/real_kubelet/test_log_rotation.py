@@ -1,22 +1,15 @@
-"""Compares what the file reader, the API reader and `kubectl logs --follow` get from a log that the kubelet rotates."""
+"""The file reader, the API reader and `kubectl logs --follow` get each line of a log that the kubelet rotates."""
 
 import time
 from collections import Counter
-from pathlib import Path
 
-from commands import (
-    create,
-    create_namespace,
-    expect,
-    helm,
-    report,
-    require,
-    run,
-    run_on_node,
-    start,
-)
-from emulated_node import BUSYBOX_IMAGE, LOG_BYTES_MAX
-from numbered_items import BACKEND_URL, RecordingBackend, find_numbers
+from e2e.kubernetes.cluster import ApiServer
+from e2e.real_kubelet.commands import create_namespace, expect, helm, run_on_node
+from e2e.real_kubelet.emulated_node import BUSYBOX_IMAGE, LOG_BYTES_MAX
+from e2e.real_kubelet.markers import REAL_KUBELET
+from e2e.real_kubelet.numbered_items import BACKEND_URL, RecordingBackend, find_numbers
+
+pytestmark = REAL_KUBELET
 
 LOG_PATTERN = "/var/log/pods/logs_writer_*/writer/0.log"
 PADDING = "x" * 200
@@ -52,7 +45,7 @@ loki.write "file" {{
 class WriterPod:
     """A pod that copies a named pipe on the node to its log."""
 
-    def __init__(self) -> None:
+    def __init__(self, api: ApiServer) -> None:
         run_on_node("mkdir /var/writer; mkfifo /var/writer/lines")
         container = {
             "name": "writer",
@@ -61,8 +54,8 @@ class WriterPod:
             "volumeMounts": [{"name": "pipe", "mountPath": "/writer"}],
         }
         spec = {"containers": [container], "volumes": [{"name": "pipe", "hostPath": {"path": "/var/writer"}}]}
-        create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "writer", "namespace": "logs"}, "spec": spec})
-        expect("the writer runs", lambda: run("kubectl --namespace=logs wait --for=condition=Ready pod/writer"))
+        api.create({"kind": "Pod", "metadata": {"name": "writer", "namespace": "logs"}, "spec": spec})
+        expect(lambda: api.run("kubectl --namespace=logs wait --for=condition=Ready pod/writer"), "the writer runs")
         self.lines = 0
 
     def write(self, count: int) -> None:
@@ -70,25 +63,26 @@ class WriterPod:
         self.lines += count
 
 
-def check_log_rotation(_corten: Path, backend: RecordingBackend) -> None:
-    create_namespace("logs", "privileged")
-    helm("install", "logs", {"config": CONFIG, "mode": "daemonset", "ports": None})
-    writer = WriterPod()
-    kubectl = start("kubectl-logs", "kubectl --namespace=logs logs --follow writer")
+def test_readers_get_each_line_once_across_log_rotation(api, testbed):
+    backend = RecordingBackend(testbed)
+    create_namespace(api, "logs", "privileged")
+    helm(api, "install", "logs", {"config": CONFIG, "mode": "daemonset", "ports": None})
+    writer = WriterPod(api)
+    kubectl = testbed.process("kubectl", "--namespace=logs", "logs", "--follow", "writer", environment=api.environment)
 
     def received() -> dict[str, Counter[int]]:
         return {
-            "kubectl": find_numbers("line", Path("kubectl-logs.log").read_bytes()),
+            "kubectl": find_numbers("line", kubectl.log.read_bytes()),
             "loki.source.kubernetes": backend.stored("line", "/api"),
             "loki.source.file": backend.stored("line", "/file"),
         }
 
     def expect_last_line() -> None:
         last = writer.lines - 1
-        expect(f"all readers have line {last}", lambda: all(last in lines for lines in received().values()))
+        expect(lambda: all(last in lines for lines in received().values()), f"all readers have line {last}")
 
     def expect_rotation() -> None:
-        expect("the log is rotated", lambda: int(run_on_node(f"stat --format=%s {LOG_PATTERN}")) < LOG_BYTES_MAX)
+        expect(lambda: int(run_on_node(f"stat --format=%s {LOG_PATTERN}")) < LOG_BYTES_MAX, "the log is rotated")
 
     writer.write(1)
     expect_last_line()
@@ -97,7 +91,7 @@ def check_log_rotation(_corten: Path, backend: RecordingBackend) -> None:
         expect_last_line()
         expect_rotation()
     for reader, lines in received().items():
-        require(f"{reader} has each of {writer.lines} lines once", lines == Counter(range(writer.lines)))
+        assert lines == Counter(range(writer.lines)), reader
 
     # If rotations overtake a stream, the kubelet skips or repeats files in it. Only the file reader must then be exact.
     for _ in range(8):
@@ -107,7 +101,6 @@ def check_log_rotation(_corten: Path, backend: RecordingBackend) -> None:
     writer.write(1)
     expect_last_line()
     for reader, lines in received().items():
-        report(f"{reader}: {len(lines)} of {writer.lines} lines, {lines.total() - len(lines)} duplicates")
-    require("the file reader has each line once", received()["loki.source.file"] == Counter(range(writer.lines)))
-    kubectl.kill()
-    run("kubectl delete namespace logs --wait=false")
+        print(f"{reader}: {len(lines)} of {writer.lines} lines, {lines.total() - len(lines)} duplicates")
+    assert received()["loki.source.file"] == Counter(range(writer.lines))
+    api.run("kubectl delete namespace logs --wait=false")
