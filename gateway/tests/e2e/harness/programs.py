@@ -15,6 +15,7 @@ CORTEX = Tool.go("go/cortex", "github.com/cortexproject/cortex@v1.21.1", "./cmd/
 JAEGER = Tool.go("go/jaeger", "github.com/jaegertracing/jaeger@v1.42.0", "./cmd/all-in-one")
 KAFKA = Tool.maven("kafka-jars", E2E / "kafka/pom.xml")
 KUBERNETES = Tool.conda("kubernetes", "etcd", "kubernetes-client", "kubernetes-helm", "kubernetes-server")
+NODE_EXPORTER = Tool.go("go/node_exporter", "github.com/prometheus/node_exporter@v1.10.2", ".", OPTIMISED_GO)
 # Optimised, because some suites measure its CPU time.
 PROMETHEUS_3 = Tool.go(
     "go/prometheus-3", PROMETHEUS_MODULE, "./cmd/prometheus", "-tags=remove_all_sd,enable_kubernetes_sd", OPTIMISED_GO
