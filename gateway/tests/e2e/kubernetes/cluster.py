@@ -22,7 +22,8 @@ GROUPS = {
 }
 VERSIONS = {kind: version for version, kinds in GROUPS.items() for kind in kinds}
 CLUSTER_SCOPED = (
-    "ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition", "Namespace", "Node", "PersistentVolume", "StorageClass"
+    "ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition", "Namespace", "Node", "PersistentVolume",
+    "StorageClass",
 )  # fmt: skip
 
 
@@ -151,7 +152,7 @@ class ApiServer:
         return path
 
     def run(self, command, *more, text="", **options):
-        """Returns the output of kubectl or helm as the admin. `command` is split into words, and `text` is its input."""
+        """Returns the output of kubectl or helm. `command` is split into words, and `text` is its input."""
         result = run(*command.split(), *more, input=text, environment=self.environment, check=False, **options)
         if result.returncode:
             raise ChildProcessError(f"{command} failed: {result.stdout}{result.stderr}")

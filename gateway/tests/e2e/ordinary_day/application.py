@@ -1,6 +1,7 @@
 """Sends all four signals to the local agent with the official SDKs, until its standard input closes.
 
-It prints each item that it creates as a line of JSON. Usage: python -m e2e.ordinary_day.application NAME TENANT grpc|http
+It prints each item that it creates as a line of JSON.
+Usage: python -m e2e.ordinary_day.application NAME TENANT grpc|http
 """
 
 import importlib

@@ -75,7 +75,7 @@ def decode_pushed_samples(body: bytes) -> Iterator[Item]:
 
 @dataclass(frozen=True)
 class Route:
-    """`variable` is set to `base`, to which the exporter appends `suffix`. Without a port, the recorder is the backend."""
+    """`variable` is set to `base`, to which the exporter appends `suffix`. Without a port, nothing is forwarded."""
 
     variable: str
     base: str

@@ -164,9 +164,8 @@ class OrdinaryDay:
         (self.directory / "scrapes.json").write_text(json.dumps(self.scrapes))
         with (self.directory / "requests.jsonl").open("w") as journal:
             journal.writelines(json.dumps(dataclasses.asdict(request)) + "\n" for request in requests)
-        print(
-            f"\n{len(logs)} pods, {sum(log.rotations for log in logs)} log rotations, {len(self.workload.created)} items"
-        )
+        rotations = sum(log.rotations for log in logs)
+        print(f"\n{len(logs)} pods, {rotations} log rotations, {len(self.workload.created)} items")
         print("Backend responses:", dict(sorted(Counter(request.status for request in requests).items())))
         print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs")
 

@@ -26,7 +26,10 @@ LOG_BYTES_MAX = 64 << 10
 VOLUMES = ("vdb", "vdc", "vdd")
 # These features are slow to emulate.
 CPU = "max,la57=off,erms=off,avx2=off,avx=off,smap=off,pku=off"
-KERNEL_ARGUMENTS = "root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 mitigations=off init_on_alloc=0 nowatchdog apparmor=0 quiet"
+KERNEL_ARGUMENTS = (
+    "root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 "
+    "mitigations=off init_on_alloc=0 nowatchdog apparmor=0 quiet"
+)
 CONTAINERD = f"""\
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -138,8 +141,8 @@ def build_disks(directory: Path, api: ApiServer, image: Path) -> None:
 
 def boot_node(testbed: Testbed) -> None:
     drives = " ".join(f"-drive file={disk}.img,format=raw,if=virtio,cache=unsafe" for disk in ("vda", *VOLUMES))
-    command = f"""qemu-system-x86_64 -accel tcg,tb-size=1024 -cpu {CPU} -smp 1 -m 4096 -nodefaults -display none -no-reboot
-        -serial file:console.log {drives} -device virtio-rng-pci
+    command = f"""qemu-system-x86_64 -accel tcg,tb-size=1024 -cpu {CPU} -smp 1 -m 4096 -nodefaults -display none
+        -no-reboot -serial file:console.log {drives} -device virtio-rng-pci
         -netdev tap,id=net,ifname=tap0,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile="""
     kernel, initrd = (next(DEBIAN.path.glob(f"boot/{name}-*")) for name in ("vmlinuz", "initrd.img"))
     testbed.process(*command.split(), "-kernel", kernel, "-initrd", initrd, "-append", KERNEL_ARGUMENTS)

@@ -1,4 +1,4 @@
-"""Two releases of the chart run the unchanged files of examples/deployment, and lose no data in upgrades and a scale-in."""
+"""The chart runs the unchanged files of examples/deployment, and loses no data in upgrades and a scale-in."""
 
 import contextlib
 from pathlib import Path
