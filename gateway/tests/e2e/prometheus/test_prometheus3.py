@@ -62,7 +62,8 @@ def export_metrics(url, service, metrics):
 
 def find_outcome(response):
     """The outcome that the model's unit test expects for a response, whatever its numbers are."""
-    status, message = str(response.status_code), response.text.strip()
+    # Depending on the version, a newline or a semicolon separates errors. The model accepts both.
+    status, message = str(response.status_code), response.text.strip().replace("\n", "; ")
     for line in RESPONSES.read_text().splitlines():
         statuses, outcome, listed = line.split(" | ", 2)
         if status in statuses.split() and re.sub(r"\d+", "", listed) == re.sub(r"\d+", "", message):
