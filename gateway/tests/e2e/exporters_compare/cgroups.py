@@ -1,61 +1,32 @@
 """Creates cgroups that simulate containers, each with a sleeping process."""
 
-import subprocess
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
-TOP = Path("/sys/fs/cgroup")
+from e2e.harness import wait_until
 
-# The parent of this script's cgroups.
+ROOT = Path("/sys/fs/cgroup")
 PARENT = "compared"
-
 # In cgroup v1, these need their own settings before they accept a process, or have no metrics.
-PASSED_BY = ("cpuset", "systemd", "unified")
+SKIPPED = ("cpuset", "systemd", "unified")
 
 
-def trees() -> list[Path]:
-    """Returns the cgroup hierarchies: one in v2, one per controller in v1."""
-    if not (TOP / "cgroup.controllers").exists():
-        return [tree for tree in TOP.iterdir() if tree.is_dir() and not tree.is_symlink() and tree.name not in PASSED_BY]
-    (TOP / PARENT).mkdir()
-    for folder in (TOP, TOP / PARENT):
-        (folder / "cgroup.subtree_control").write_text("+cpu +io +memory +pids")
-    return [TOP]
+def create_cgroup(testbed, path):
+    path.mkdir()
+    # The kernel allows the removal some time after the last process has exited.
+    testbed.callback(wait_until, lambda: path.rmdir() is None, f"{path} is removed", 5)
+    return path
 
 
-@contextmanager
-def groups(number: int) -> Iterator[None]:
-    """Creates `number` cgroups and removes them afterwards."""
-    made: list[Path] = []
-    running: list[subprocess.Popen[bytes]] = []
-    places = [tree / PARENT for tree in trees()]
-    try:
-        for index in range(number):
-            sleeper = subprocess.Popen(["sleep", "infinity"])
-            running.append(sleeper)
-            for place in places:
-                group = place / f"group-{index}"
-                group.mkdir(parents=True)
-                made.append(group)
-                (group / "cgroup.procs").write_text(str(sleeper.pid))
-        yield
-    finally:
-        for sleeper in running:
-            sleeper.terminate()
-            sleeper.wait()
-        for group in [*made, *places]:
-            remove(group)
-
-
-def remove(group: Path) -> None:
-    """Removes a group, which the kernel allows some time after its last process has ended."""
-    for _ in range(50):
-        try:
-            group.rmdir()
-            return
-        except FileNotFoundError:
-            return
-        except OSError:
-            time.sleep(0.1)
+def start_cgroups(testbed, count):
+    if (ROOT / "cgroup.controllers").exists():
+        parents = [create_cgroup(testbed, ROOT / PARENT)]
+        for directory in (ROOT, *parents):
+            (directory / "cgroup.subtree_control").write_text("+cpu +io +memory +pids")
+    else:
+        hierarchies = [path for path in ROOT.iterdir() if path.is_dir() and not path.is_symlink()]
+        parents = [create_cgroup(testbed, path / PARENT) for path in hierarchies if path.name not in SKIPPED]
+    for index in range(count):
+        groups = [create_cgroup(testbed, parent / f"group-{index}") for parent in parents]
+        sleeper = testbed.process("sleep", "infinity")
+        for group in groups:
+            (group / "cgroup.procs").write_text(str(sleeper.pid))

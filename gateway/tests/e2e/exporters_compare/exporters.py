@@ -1,97 +1,97 @@
-"""Runs servers, upstream exporters and Corten for the duration of a comparison."""
+"""Starts a built-in exporter and its upstream exporter, and compares their metrics.
+
+Each test file lists the known differences, with their reasons, as regular expressions in KNOWN.
+"""
 
 import json
-import subprocess
-import tempfile
-import time
-import urllib.request
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+import os
 from dataclasses import dataclass
 from pathlib import Path
+from threading import Thread
 
-from expositions import Exposition, differences, free_port, scrape, unexpected
+import pytest
 
-SERVED = "http://127.0.0.1:{port}/api/v0/component/prometheus.exporter.{exporter}.compared/metrics"
+from e2e.exporters_compare.expositions import differences, fetch, scrape, unexpected
+from e2e.harness import Process, free_port, wait_until
+
+SINGLE_DASH_LISTEN = "-web.listen-address=127.0.0.1:{port}"
+CADVISOR_LISTEN = "--listen_ip=127.0.0.1 --port={port}"
+
+
+def exporters_suite(*needs):
+    """The markers for exporters that Debian packages or that build quickly."""
+    return [pytest.mark.suite("exporters", part="exporters"), pytest.mark.needs(*needs), pytest.mark.timeout(300)]
+
+
+def upstream_suite(*needs):
+    """The markers for exporters that are slow to build. The namespace has no external link."""
+    suite = pytest.mark.suite("upstream-exporters", part="exporters")
+    return [suite, pytest.mark.needs("root", *needs), pytest.mark.namespaces("net"), pytest.mark.timeout(900)]
+
+
+def cadvisor_binary():
+    assert os.environ.get("CADVISOR"), "set CADVISOR to the path of a cAdvisor binary"
+    return Path(os.environ["CADVISOR"]).resolve()
 
 
 @dataclass
 class Exporter:
-    """A process that exposes metrics."""
-
-    pid: int
+    process: Process
     url: str
 
-
-@contextmanager
-def started(
-    *command: str, user: str | None = None, folder: Path | None = None, environment: Mapping[str, str] | None = None
-) -> Iterator[subprocess.Popen[bytes]]:
-    """Starts a process and stops it when the context exits."""
-    quiet = subprocess.DEVNULL
-    running = subprocess.Popen(command, stdout=quiet, stderr=quiet, user=user, cwd=folder, env=environment)
-    try:
-        yield running
-    finally:
-        running.terminate()
-        running.wait()
+    def start(self):
+        """Scrapes exactly once. With the status 400 or 500, the endpoint exists but requires parameters."""
+        self.process.ready = lambda: fetch(self.url, check=False).status_code in (200, 400, 500)
+        self.process.start()
+        return self
 
 
-@contextmanager
-def original(
-    program: str,
-    *flags: str,
-    listen: str = "--web.listen-address=127.0.0.1:{port}",
-    environment: Mapping[str, str] | None = None,
-) -> Iterator[Exporter]:
-    """Starts an upstream exporter. `listen` holds its address flags, unless the address is in the environment."""
-    port = free_port()
-    if environment is not None:
-        environment = {name: value.replace("{port}", str(port)) for name, value in environment.items()}
-    with started(program, *listen.format(port=port).split(), *flags, environment=environment) as running:
-        yield shown(running, f"http://127.0.0.1:{port}/metrics")
-
-
-@contextmanager
-def corten(program: str, exporter: str, arguments: Mapping[str, object], blocks: str = "", more: str = "") -> Iterator[Exporter]:
-    """Starts Corten with one exporter, given its arguments, its blocks and any additional configuration."""
-    port = free_port()
+def start_builtin(testbed, name, arguments, blocks="", other_components=""):
     # JSON values are also valid in the configuration language.
-    lines = "".join(f"\t{name} = {json.dumps(value)}\n" for name, value in arguments.items())
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
-        file = Path(folder, "config.alloy")
-        file.write_text(f'prometheus.exporter.{exporter} "compared" {{\n{lines}{blocks}}}\n{more}')
-        flags = (f"--storage.path={folder}/data", f"--server.http.listen-addr=127.0.0.1:{port}")
-        with started(program, "run", str(file), *flags) as running:
-            yield shown(running, SERVED.format(port=port, exporter=exporter))
+    lines = "".join(f"\t{argument} = {json.dumps(value)}\n" for argument, value in arguments.items())
+    config = f'prometheus.exporter.{name} "compared" {{\n{lines}{blocks}}}\n{other_components}'
+    node = testbed.node(config, start=False)
+    return Exporter(node, f"{node.url}/api/v0/component/prometheus.exporter.{name}.compared/metrics").start()
 
 
-def shown(running: subprocess.Popen[bytes], url: str) -> Exporter:
-    """Waits until a process serves its metrics."""
-    while True:
-        try:
-            urllib.request.urlopen(url, timeout=20).close()
-            return Exporter(running.pid, url)
-        except OSError as error:
-            # These statuses mean that the endpoint exists but requires parameters.
-            if getattr(error, "code", 0) in (400, 500):
-                return Exporter(running.pid, url)
-            if running.poll() is not None:
-                raise SystemExit(f"ended with {running.returncode}: {running.args!r}") from None
-            time.sleep(0.05)
+def start_upstream(testbed, program, *flags, listen="--web.listen-address=127.0.0.1:{port}", environment=None):
+    """A free port replaces {port} in the `listen` flags and in the environment."""
+    port = free_port()
+    environment = {name: value.format(port=port) for name, value in (environment or {}).items()}
+    process = testbed.process(program, *listen.format(port=port).split(), *flags, environment=environment, start=False)
+    return Exporter(process, f"http://127.0.0.1:{port}/metrics").start()
 
 
-def compare(ours: Exporter, theirs: Exporter, slack: float = 0.02) -> tuple[list[str], Exposition]:
-    """Returns the differences between two exporters, and upstream's exposition."""
-    before, there, after = scrape(ours.url), scrape(theirs.url), scrape(ours.url)
-    return differences(there, before, after, slack), there
+def serve(testbed, server):
+    """Runs a mock of the `socketserver` module until the test ends, and returns its port."""
+    server.daemon_threads = True
+    Thread(target=testbed.enter_context(server).serve_forever, daemon=True).start()
+    testbed.callback(server.shutdown)
+    return server.server_address[1]
 
 
-def compare_live(ours: Exporter, theirs: Exporter, known: tuple[str, ...], slack: float = 0.02) -> tuple[list[str], Exposition]:
+def compare(ours, theirs, known, slack=0.02, **options):
+    """Returns the unexpected differences and upstream's exposition. The options are those of `scrape`."""
+    before, upstream, after = (scrape(exporter.url, **options) for exporter in (ours, theirs, ours))
+    return unexpected(differences(upstream, before, after, slack), known), upstream
+
+
+def assert_same(ours, theirs, known, slack=0.02, **options):
+    """Returns upstream's exposition."""
+    found, upstream = compare(ours, theirs, known, slack, **options)
+    assert not found, "\n".join(found)
+    return upstream
+
+
+def wait_until_same(ours, theirs, known, slack=0.02):
     """Polls until all series agree at once, because a gauge of a live host can rise and fall between two scrapes."""
-    deadline = time.monotonic() + 30
-    while True:
-        found, there = compare(ours, theirs, slack)
-        if not unexpected(found, known) or time.monotonic() > deadline:
-            return found, there
-        time.sleep(0.5)
+    found = []
+
+    def is_same():
+        try:
+            found[:], _ = compare(ours, theirs, known, slack)
+        except OSError as error:
+            pytest.fail(f"a scrape failed: {error}")
+        return not found
+
+    wait_until(is_same, "the exporters agree", 30, interval=0.5, details=lambda: found)

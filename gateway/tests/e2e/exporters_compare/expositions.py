@@ -1,119 +1,76 @@
-"""Parses and compares expositions in Prometheus text format."""
+"""Scrapes and compares expositions in the Prometheus text format."""
 
 import math
 import re
-import time
-import urllib.error
-import urllib.request
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from ports import free_ports
+from e2e.harness import http
+from e2e.harness.node import parse_metrics
 
-Labels = frozenset[tuple[str, str]]
-
-SAMPLE = re.compile(r"^([a-zA-Z_:][\w:]*)(?:\{(.*)\})? (\S+)(?: \d+)?$")
-LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 SUFFIXES = ("_bucket", "_sum", "_count")
 
 
 @dataclass
 class Exposition:
-    """Types by family, and values by series."""
+    """Types by family, and values by metric name and label set."""
 
-    types: dict[str, str] = field(default_factory=dict)
-    values: dict[tuple[str, Labels], float] = field(default_factory=dict)
+    types: dict[str, str]
+    metrics: dict[str, dict[frozenset, float]]
 
-    @property
-    def names(self) -> set[str]:
-        """Returns the metric names."""
-        return {name for name, _ in self.values}
-
-    def type_of(self, name: str) -> str:
-        """The type of the family that a series belongs to."""
+    def type_of(self, name):
         families = [name, *(name.removesuffix(suffix) for suffix in SUFFIXES)]
         return next((self.types[family] for family in families if family in self.types), "")
 
-
-def parse(text: str) -> Exposition:
-    """Parses an exposition."""
-    found = Exposition()
-    for line in text.splitlines():
-        if line.startswith("# TYPE "):
-            _, _, name, kind = line.split(" ", 3)
-            found.types[name] = kind
-        elif line and not line.startswith("#"):
-            sample = SAMPLE.match(line)
-            assert sample, line
-            # An empty label is equivalent to no label.
-            labels = frozenset(label for label in LABEL.findall(sample[2] or "") if label[1])
-            assert (sample[1], labels) not in found.values, f"twice: {line}"
-            found.values[sample[1], labels] = float(sample[3])
-    return found
+    def value(self, name, /, **labels):
+        return self.metrics.get(name, {}).get(frozenset(labels.items()))
 
 
-def scrape(url: str) -> Exposition:
-    """Scrapes a URL."""
-    with urllib.request.urlopen(url, timeout=20) as answer:
-        return parse(answer.read().decode())
+def fetch(url, **options):
+    """Requests no compression, which would be part of the measured cost of a scrape."""
+    return http(url, headers={"Accept": None, "Accept-Encoding": "identity"}, **{"timeout": 20} | options)
 
 
-def free_port() -> int:
-    """Returns an unused port."""
-    return free_ports(1)[0]
+def scrape(url, ignored_label="", **query):
+    text = fetch(url, params=query).content.decode()
+    exposition = Exposition(dict(re.findall(r"(?m)^# TYPE (\S+) (.*)$", text)), {})
+    seen = set()
+    for sample in parse_metrics(text):
+        # An empty label is equivalent to no label.
+        labels = frozenset(label for label in sample.labels.items() if label[1])
+        assert (sample.name, labels) not in seen, f"duplicate series: {sample}"
+        seen.add((sample.name, labels))
+        compared = frozenset(label for label in labels if label[0] != ignored_label)
+        exposition.metrics.setdefault(sample.name, {})[compared] = sample.value
+    return exposition
 
 
-def wait_for(url: str, seconds: float = 60) -> None:
-    """Waits until the URL responds with any status."""
-    end = time.monotonic() + seconds
-    while True:
-        try:
-            urllib.request.urlopen(url, timeout=5).close()
-            return
-        except urllib.error.HTTPError:
-            return
-        except OSError:
-            if time.monotonic() > end:
-                raise
-            time.sleep(0.1)
-
-
-def unexpected(found: list[str], known: tuple[str, ...]) -> list[str]:
-    """Returns the differences that match none of the known ones."""
-    return [line for line in found if not any(re.search(pattern, line) for pattern in known)]
-
-
-def tell(found: list[str], known: tuple[str, ...], theirs: Exposition) -> int:
-    """Prints the unexpected differences and returns the exit status."""
-    found = unexpected(found, known)
-    print("\n".join(found) or f"nothing differs in {len(theirs.values)} series")
-    return int(bool(found))
-
-
-def between(value: float, first: float, second: float, slack: float) -> bool:
-    """Whether a value lies between two others, or near them."""
+def is_between(value, first, second, slack):
     if math.isnan(value) or math.isnan(first):
         return math.isnan(value) == math.isnan(first)
     low, high = min(first, second), max(first, second)
-    room = slack * max(abs(low), abs(high), 1)
-    return low - room <= value <= high + room
+    margin = slack * max(abs(low), abs(high), 1)
+    return low - margin <= value <= high + margin
 
 
-def differences(original: Exposition, before: Exposition, after: Exposition, slack: float = 0.02) -> list[str]:
+def differences(upstream, before, after, slack):
     """Returns the differences from upstream. Corten is scraped once before and once after upstream."""
-    found = [f"missing: {name}" for name in sorted(original.names - before.names)]
-    found += [f"only here: {name}" for name in sorted(before.names - original.names)]
-    for name in sorted(original.names & before.names):
-        kinds = original.type_of(name), before.type_of(name)
-        if kinds[0] != kinds[1]:
-            found.append(f"type of {name}: {kinds[0]} there, {kinds[1]} here")
-        theirs = {labels: value for (other, labels), value in original.values.items() if other == name}
-        ours = {labels: value for (other, labels), value in before.values.items() if other == name}
+    found = [f"missing: {name}" for name in sorted(upstream.metrics.keys() - before.metrics.keys())]
+    found += [f"only here: {name}" for name in sorted(before.metrics.keys() - upstream.metrics.keys())]
+    for name in sorted(upstream.metrics.keys() & before.metrics.keys()):
+        if upstream.type_of(name) != before.type_of(name):
+            found.append(f"type of {name}: {upstream.type_of(name)} upstream, {before.type_of(name)} here")
+        theirs, ours = upstream.metrics[name], before.metrics[name]
         for labels in theirs.keys() ^ ours.keys():
             side = "missing" if labels in theirs else "only here"
             found.append(f"{side}: {name}{dict(sorted(labels))}")
         for labels in theirs.keys() & ours.keys():
             value, first = theirs[labels], ours[labels]
-            second = after.values.get((name, labels), first)
-            if not between(value, first, second, slack):
-                found.append(f"value of {name}{dict(sorted(labels))}: {value} there, {first} to {second} here")
+            second = after.metrics.get(name, {}).get(labels, first)
+            if not is_between(value, first, second, slack):
+                found.append(f"value of {name}{dict(sorted(labels))}: {value} upstream, {first} to {second} here")
     return found
+
+
+def unexpected(found, known):
+    """Returns the differences that match none of the regular expressions in `known`."""
+    return [line for line in found if not any(re.search(pattern, line) for pattern in known)]

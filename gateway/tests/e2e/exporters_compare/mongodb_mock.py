@@ -1,32 +1,9 @@
-"""Compares mongodb_exporter with Corten on a mock or real MongoDB server.
-
-Usage: PYTHONPATH=gateway/tests/e2e mongodb.py CORTEN EXPORTER [URL]
-
-The arguments are the paths of corten and mongodb_exporter, and the URL of a server. Without URL, a wire-protocol
-mock simulates a primary, an arbiter, a standalone server and a router in turn. Exits with 0 if all differences are
-known.
-"""
+"""A mock MongoDB server: the wire protocol, with fixed responses to the exporters' commands."""
 
 import struct
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from socketserver import StreamRequestHandler, ThreadingTCPServer
-from threading import Thread
-
-from expositions import Exposition, tell
-from program import compare, corten, original
-
-KNOWN = (
-    # The upstream exporter's own process, and collector durations.
-    r": (go|process|promhttp)_|mongodb_exporter_build_info|value of collector_scrape_time_ms",
-    # Upstream reports one of these locks under another's name.
-    r"mongodb_ss_locks_acquireCount\{'lock_mode': 'w', 'resource': '(ParallelBatch|ReplicationState)",
-    # A member gets no heartbeat from itself, which upstream reports as a time in 1970.
-    r"missing: mongodb_mongod_replset_member_last_heartbeat\w*\{.*'self': '1'",
-    # Collectors that fail upstream on an arbiter.
-    r"(missing|only here): collector_scrape_time_ms",
-)
 
 
 @dataclass
@@ -126,20 +103,20 @@ def decode(text: bytes) -> dict[str, object]:
     return document
 
 
-Answer = dict[str, object]
+Document = dict[str, object]
 
 
-def cursor(*found: Answer) -> Answer:
+def cursor(*found: Document) -> Document:
     """Returns a cursor response."""
     return {"cursor": {"id": Long(0), "ns": "x.y", "firstBatch": list(found)}}
 
 
-def refusal(code: int, name: str) -> Answer:
+def error_response(code: int, name: str) -> Document:
     """Returns an error response."""
     return {"ok": 0.0, "errmsg": "not here", "code": code, "codeName": name}
 
 
-HELLO: Answer = {
+HELLO: Document = {
     "maxBsonObjectSize": 16777216,
     "maxMessageSizeBytes": 48000000,
     "maxWriteBatchSize": 100000,
@@ -155,8 +132,7 @@ MEMBERS = [
     | {"lastHeartbeat": Time(1700000101000), "lastHeartbeatRecv": Time(1700000102000), "pingMs": Long(4), "configVersion": 3},
 ]
 
-STATUS: Answer = {"set": "rs0", "date": Time(1700000103000), "myState": 1, "term": Long(5), "members": MEMBERS}
-
+STATUS: Document = {"set": "rs0", "date": Time(1700000103000), "myState": 1, "term": Long(5), "members": MEMBERS}
 CONFIG = {
     "_id": "rs0",
     "version": 3,
@@ -253,7 +229,7 @@ DATA = {
     "end": Time(1700000100002),
 }
 
-SIZES: Answer = {
+SIZES: Document = {
     "ns": "shop.things",
     "host": "a:1",
     "latencyStats": {"reads": {"latency": Long(5), "ops": Long(2)}},
@@ -261,7 +237,7 @@ SIZES: Answer = {
 }
 
 
-def aggregate(command: Answer) -> Answer:
+def aggregate(command: Document) -> Document:
     """Handles the `aggregate` command."""
     steps = command["pipeline"]
     assert isinstance(steps, dict)
@@ -282,7 +258,7 @@ def aggregate(command: Answer) -> Answer:
     return cursor()
 
 
-COMMANDS: dict[str, Answer | Callable[[Answer], Answer]] = {
+COMMANDS: dict[str, Document | Callable[[Document], Document]] = {
     "ping": {},
     "endSessions": {},
     "getCmdLineOpts": {"argv": ["mongod"], "parsed": {"security": {"enableEncryption": True, "vault": {}}}},
@@ -293,7 +269,7 @@ COMMANDS: dict[str, Answer | Callable[[Answer], Answer]] = {
     "getParameter": {"featureCompatibilityVersion": {"version": "8.0"}},
     "balancerStatus": {"mode": "full", "inBalancerRound": False},
     # A filter excludes the system databases.
-    "listDatabases": lambda asked: {"databases": [{"name": "admin"}][: not asked.get("filter")] + [{"name": "shop"}]},
+    "listDatabases": lambda command: {"databases": [{"name": "admin"}][: not command.get("filter")] + [{"name": "shop"}]},
     "listCollections": cursor({"name": "things.of.all", "type": "collection"}, {"name": "system.views", "type": "collection"}),
     "dbStats": {
         "db": "shop",
@@ -311,7 +287,7 @@ COMMANDS: dict[str, Answer | Callable[[Answer], Answer]] = {
 }
 
 
-def found(command: Answer) -> Answer:
+def find(command: Document) -> Document:
     """Handles the `find` command."""
     match command["find"]:
         case "oplog.rs":
@@ -324,37 +300,34 @@ def found(command: Answer) -> Answer:
 class Server(ThreadingTCPServer):
     """A mock server of one kind."""
 
-    daemon_threads = True
-    allow_reuse_address = True
-
     def __init__(self, kind: str) -> None:
         super().__init__(("127.0.0.1", 0), Client)
-        place = f"127.0.0.1:{self.server_address[1]}"
-        of_set = {"setName": "rs0", "hosts": [place], "me": place, "primary": place}
-        self.answers = COMMANDS | {"find": found}
+        address = f"127.0.0.1:{self.server_address[1]}"
+        of_set = {"setName": "rs0", "hosts": [address], "me": address, "primary": address}
+        self.responses = COMMANDS | {"find": find}
         match kind:
             case "primary":
-                self.hello: Answer = {"ismaster": True, "isWritablePrimary": True, **of_set}
+                self.hello: Document = {"ismaster": True, "isWritablePrimary": True, **of_set}
             case "arbiter":
-                self.hello = {"ismaster": False, "secondary": False, "arbiterOnly": True, "arbiters": [place], **of_set}
-                self.answers = {"ping": {}, "endSessions": {}, "buildInfo": COMMANDS["buildInfo"]}
-            case "alone":
+                self.hello = {"ismaster": False, "secondary": False, "arbiterOnly": True, "arbiters": [address], **of_set}
+                self.responses = {"ping": {}, "endSessions": {}, "buildInfo": COMMANDS["buildInfo"]}
+            case "standalone":
                 self.hello = {"ismaster": True, "isWritablePrimary": True}
-                no = refusal(76, "NoReplicationEnabled")
-                self.answers |= {"replSetGetConfig": no, "replSetGetStatus": no}
+                no = error_response(76, "NoReplicationEnabled")
+                self.responses |= {"replSetGetConfig": no, "replSetGetStatus": no}
             case _:
                 self.hello = {"ismaster": True, "isWritablePrimary": True, "msg": "isdbgrid"}
-                no = refusal(59, "CommandNotFound")
+                no = error_response(59, "CommandNotFound")
                 raw = {"s1/a:1,b:1": {"db": "shop", "dataSize": 500, "indexes": 2, "indexSize": 20, "collections": 1}}
-                self.answers |= {"replSetGetConfig": no, "replSetGetStatus": no, "dbStats": {"db": "shop", "raw": raw}}
+                self.responses |= {"replSetGetConfig": no, "replSetGetStatus": no, "dbStats": {"db": "shop", "raw": raw}}
 
-    def answer(self, command: Answer) -> Answer:
+    def respond(self, command: Document) -> Document:
         """Returns the response to a command."""
         name = next(iter(command))
         if name.lower() in ("hello", "ismaster"):
             return {**self.hello, **HELLO, "ok": 1.0}
-        answer = self.answers.get(name, refusal(59, "CommandNotFound"))
-        return {"ok": 1.0} | (answer(command) if callable(answer) else answer)
+        response = self.responses.get(name, error_response(59, "CommandNotFound"))
+        return {"ok": 1.0} | (response(command) if callable(response) else response)
 
 
 class Client(StreamRequestHandler):
@@ -368,43 +341,7 @@ class Client(StreamRequestHandler):
             is_old = kind == 2004
             start = body.index(0, 4) + 9 if is_old else 5
             assert isinstance(self.server, Server)
-            answer = encode(self.server.answer(decode(body[start:])))
+            response = encode(self.server.respond(decode(body[start:])))
             before = struct.pack("<iqii", 8, 0, 0, 1) if is_old else bytes(5)
-            head = struct.pack("<iiii", 16 + len(before) + len(answer), 1, number, 1 if is_old else 2013)
-            self.wfile.write(head + before + answer)
-
-
-def look_at(kind: str, program: str, exporter: str) -> tuple[list[str], Exposition]:
-    """Returns the differences for a mock server of this kind."""
-    server = Server(kind)
-    Thread(target=server.serve_forever, daemon=True).start()
-    url = f"mongodb://127.0.0.1:{server.server_address[1]}/"
-    found, there = compare_at(url, program, exporter)
-    server.shutdown()
-    return [f"{kind}: {line}" for line in found], there
-
-
-def compare_at(url: str, program: str, exporter: str) -> tuple[list[str], Exposition]:
-    """Returns the differences for the server at `url`."""
-    shows = dict.fromkeys(("direct_connect", "discovering_mode", "enable_profile", "enable_db_stats_free_storage"), True)
-    flags = (f"--mongodb.uri={url}", "--mongodb.direct-connect", "--collect-all", "--compatible-mode")
-    with corten(program, "mongodb", {"mongodb_uri": url, **shows}) as ours, original(exporter, *flags) as theirs:
-        return compare(ours, theirs)
-
-
-def main(program: str, exporter: str, url: str = "") -> int:
-    """Runs the comparison and prints the differences."""
-    if url:
-        found, theirs = compare_at(url, program, exporter)
-        return tell(found, KNOWN, theirs)
-    ended = 0
-    for kind in ("primary", "alone", "arbiter", "router"):
-        found, theirs = look_at(kind, program, exporter)
-        ended |= tell(found, KNOWN, theirs)
-    return ended
-
-
-if __name__ == "__main__":
-    if len(sys.argv) not in (3, 4):
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+            head = struct.pack("<iiii", 16 + len(before) + len(response), 1, number, 1 if is_old else 2013)
+            self.wfile.write(head + before + response)

@@ -1,26 +1,23 @@
-"""Compares apache_exporter with Corten on the same Apache server.
+"""The `apache` exporter matches apache_exporter on the same Apache server."""
 
-Usage: PYTHONPATH=gateway/tests/e2e apache.py CORTEN EXPORTER [SERVER]
+from e2e.exporters_compare.exporters import (
+    exporters_suite,
+    start_builtin,
+    start_upstream,
+    wait_until_same,
+)
+from e2e.harness import free_port
 
-The arguments are the paths of corten, apache_exporter and apache2, which this script starts. Exits with 0 if all
-differences are known.
-"""
-
-import sys
-import tempfile
-from contextlib import ExitStack
-from pathlib import Path
-
-from expositions import free_port, tell, wait_for
-from program import compare_live, corten, original, started
+UPSTREAM = "prometheus-apache-exporter"
+pytestmark = exporters_suite(UPSTREAM, "apache2")
 
 CONFIGURATION = """
-ServerRoot {folder}
+ServerRoot {directory}
 ServerName localhost
-PidFile {folder}/pid
-ErrorLog {folder}/errors
+PidFile {directory}/pid
+ErrorLog {directory}/errors
 Listen 127.0.0.1:{port}
-DefaultRuntimeDir {folder}
+DefaultRuntimeDir {directory}
 LoadModule mpm_event_module {modules}/mod_mpm_event.so
 LoadModule authz_core_module {modules}/mod_authz_core.so
 LoadModule status_module {modules}/mod_status.so
@@ -41,7 +38,6 @@ ProxyStatus On
 ProxyPass "/pool" "balancer://pool"
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|apache_exporter_build_info",
@@ -52,23 +48,12 @@ KNOWN = (
 )
 
 
-def main(program: str, exporter: str, server: str = "/usr/sbin/apache2") -> int:
-    """Runs the comparison and prints the differences."""
-    port = free_port()
+def test_apache_matches_upstream(testbed):
+    port, config = free_port(), testbed.directory / "apache.conf"
     status = f"http://127.0.0.1:{port}/server-status?auto"
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        Path(folder).chmod(0o755)
-        file = Path(folder, "apache.conf")
-        file.write_text(CONFIGURATION.format(folder=folder, port=port, modules="/usr/lib/apache2/modules"))
-        stack.enter_context(started(server, "-DFOREGROUND", "-f", str(file)))
-        wait_for(status)
-        ours = stack.enter_context(corten(program, "apache", {"scrape_uri": status}))
-        theirs = stack.enter_context(original(exporter, f"--scrape_uri={status}", listen="--telemetry.address=127.0.0.1:{port}"))
-        found, there = compare_live(ours, theirs, KNOWN)
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+    config.write_text(CONFIGURATION.format(directory=testbed.directory, port=port, modules="/usr/lib/apache2/modules"))
+    # A killed server leaks its semaphores.
+    testbed.callback(testbed.process("apache2", "-DFOREGROUND", "-f", config, ready=status).stop)
+    ours = start_builtin(testbed, "apache", {"scrape_uri": status})
+    theirs = start_upstream(testbed, UPSTREAM, f"--scrape_uri={status}", listen="--telemetry.address=127.0.0.1:{port}")
+    wait_until_same(ours, theirs, KNOWN)

@@ -1,32 +1,27 @@
-"""Compares blackbox_exporter with Corten by probing local servers.
+"""The `blackbox` exporter matches blackbox_exporter on HTTP, TCP, ICMP, gRPC and DNS probes of local servers."""
 
-Usage: PYTHONPATH=gateway/tests/e2e blackbox.py CORTEN EXPORTER
-
-The arguments are the paths of corten and blackbox_exporter. Requires openssl, and dnsmasq for the DNS probes. Exits
-with 0 if all differences are known.
-"""
-
-import gzip
-import http.server
 import json
-import os
 import re
-import socketserver
-import ssl
-import subprocess
-import sys
-import tempfile
-import threading
-import urllib.parse
-from collections.abc import Callable
-from contextlib import ExitStack
-from pathlib import Path
-from typing import Any
 
-from expositions import Exposition, differences, free_port, scrape, tell
-from program import corten, original, started
+from e2e.exporters_compare.exporters import (
+    exporters_suite,
+    start_builtin,
+    start_upstream,
+)
+from e2e.exporters_compare.expositions import differences, scrape, unexpected
+from e2e.exporters_compare.probe_targets import (
+    Health,
+    Mail,
+    create_ca,
+    issue_certificate,
+    respond_as_site,
+    serve_tcp,
+)
+from e2e.harness import free_port
 
-# Known differences and their reasons.
+UPSTREAM = "prometheus-blackbox-exporter"
+pytestmark = exporters_suite(UPSTREAM, "dnsmasq", "openssl")
+
 KNOWN = (
     # Durations always vary.
     r"value of probe_\w*(duration|lookup_time)_seconds",
@@ -46,234 +41,81 @@ TARGET = """
 	}
 """
 
-Module = dict[str, Any]
+DNSMASQ_FLAGS = (
+    "--no-daemon",
+    "--conf-file=/dev/null",
+    "--no-resolv",
+    "--no-hosts",
+    "--bind-interfaces",
+    "--listen-address=127.0.0.1,127.0.0.2",
+    "--address=/none.test/",
+    "--host-record=a.test,127.0.0.9,::9,7",
+    '--txt-record=a.test,some "text",more',
+    "--mx-host=a.test,mail.test,5",
+    "--srv-host=a.test,web.test,80,1,2",
+    "--caa-record=a.test,0,issue,ca.test",
+    "--naptr-record=a.test,1,2,u,sip,!a!b!",
+    "--auth-zone=zone.test",
+    "--local-ttl=7",
+    "--auth-server=ns.test,127.0.0.2",
+    "--auth-soa=42,me.zone.test",
+)
+DNS_RECORDS = {
+    "A": "a.test.\t7\tIN\tA\t127.0.0.9",
+    "TXT": 'a.test.\t7\tIN\tTXT\t"some \\"text\\"" "more"',
+    "MX": "a.test.\t7\tIN\tMX\t5 mail.test.",
+    "AAAA": "a.test.\t7\tIN\tAAAA\t::9",
+    "SRV": "a.test.\t7\tIN\tSRV\t1 2 80 web.test.",
+    "CAA": 'a.test.\t7\tIN\tCAA\t0 issue "ca.test"',
+    "NAPTR": 'a.test.\t7\tIN\tNAPTR\t1 2 "u" "sip" "!a!b!" .',
+}
+STARTTLS = (
+    {"expect": "^220 ([^ ]+) ESMTP (.+)$", "send": "EHLO ${1}"},
+    {"expect": "^250[ -]STARTTLS"},
+    {"send": "STARTTLS"},
+    {"expect": "^220"},
+    {"starttls": True},
+    {"send": "EHLO prober"},
+    {"expect": "^250 secure"},
+)
 
 
-def web(**settings: Any) -> Module:
-    """Returns an HTTP module."""
+def web(**settings):
     return {"prober": "http", "timeout": "5s", "http": settings}
 
 
-def dialogue(*steps: dict[str, Any], **settings: Any) -> Module:
-    """Returns a TCP module."""
-    return {"prober": "tcp", "timeout": "2s", "tcp": {"query_response": list(steps), **settings}}
+def dialogue(*steps, **settings):
+    return {"prober": "tcp", "timeout": "2s", "tcp": {"query_response": steps, **settings}}
 
 
-def name_server(**settings: Any) -> Module:
-    """Returns a DNS module."""
+def ping(**settings):
+    return {"prober": "icmp", "icmp": {"preferred_ip_protocol": "ip4", **settings}}
+
+
+def name_server(**settings):
     return {"prober": "dns", "timeout": "2s", "dns": {"query_name": "a.test", "query_type": "A", **settings}}
 
 
-class Site(http.server.BaseHTTPRequestHandler):
-    """An HTTP server whose response depends on the path."""
-
-    protocol_version = "HTTP/1.1"
-
-    def log_message(self, *_: Any) -> None:
-        """Disables request logging."""
-
-    def do_GET(self) -> None:
-        """Handles a GET request."""
-        path, _, query = self.path.partition("?")
-        body, headers, status = f"hello {self.headers['Host'].split(':')[0]}\n".encode(), {}, 200
-        if path == "/status":
-            status = int(query)
-        elif path == "/to":
-            status, headers = 302, {"Location": query, "Set-Cookie": "seen=1; Path=/"}
-        elif path == "/endless":
-            status, headers = 302, {"Location": path}
-        elif path == "/cookie" and "seen=1" not in self.headers.get("Cookie", ""):
-            status = 403
-        elif path == "/gzip":
-            body, headers = gzip.compress(b"x" * 5000), {"Content-Encoding": "gzip"}
-        elif path == "/secret" and not self.headers.get("Authorization", "").startswith("Basic dXNlcjpw"):
-            status = 401
-        elif path == "/agent" and not self.headers["User-Agent"].startswith("Blackbox"):
-            status = 400
-        elif path == "/echo":
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0))) + self.command.encode()
-        self.send_response(status)
-        headers |= {"Last-Modified": "Sun, 06 Nov 1994 08:49:37 GMT", "X-Two": "1"}
-        for name, value in headers.items():
-            self.send_header(name, value)
-        self.send_header("X-Two", "2")
-        if path == "/chunked":
-            self.send_header("Transfer-Encoding", "chunked")
-            self.end_headers()
-            self.wfile.write(b"5\r\nhello\r\n0\r\n\r\n")
-            return
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(body)
-
-    do_POST = do_HEAD = do_GET
+def assert_same_probes(testbed, probes):
+    """`probes` has the module and the target of each probe, by module name."""
+    config = testbed.directory / "modules.yml"
+    config.write_text(json.dumps({"modules": {name: module for name, (module, _) in probes.items()}}))
+    ours = start_builtin(testbed, "blackbox", {"config_file": str(config)}, TARGET)
+    theirs = start_upstream(testbed, UPSTREAM, f"--config.file={config}")
+    urls, found = (theirs.url.replace("/metrics", "/probe"), ours.url), []
+    for name, (_, target) in probes.items():
+        upstream, builtin = (scrape(url, module=name, target=target) for url in urls)
+        found += unexpected([f"{name}: {line}" for line in differences(upstream, builtin, builtin, slack=0)], KNOWN)
+    assert not found, "\n".join(found)
 
 
-class Mail(socketserver.StreamRequestHandler):
-    """A mock SMTP server that supports the dialogue up to STARTTLS."""
-
-    context: ssl.SSLContext
-
-    def handle(self) -> None:
-        """Responds to each line."""
-        self.wfile.write(b"220-welcome\r\n220 mail.test ESMTP ready\r\n")
-        for line in self.rfile:
-            if line.startswith(b"EHLO"):
-                self.wfile.write(b"250-" + line[5:].strip() + b"\r\n250 STARTTLS\r\n")
-            elif line.startswith(b"STARTTLS"):
-                self.wfile.write(b"220 go\r\n")
-                stream = self.context.wrap_socket(self.request, server_side=True)
-                stream.sendall(b"")
-                stream.recv(100)
-                stream.sendall(b"250 secure\r\n")
-                stream.recv(100)
-                return
-            else:
-                return
-
-
-def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """Encodes an HTTP/2 frame."""
-    return len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + payload
-
-
-def literal(name: bytes, value: bytes) -> bytes:
-    """Encodes an HPACK literal header."""
-    return b"\0" + bytes([len(name)]) + name + bytes([len(value)]) + value
-
-
-class Health(socketserver.StreamRequestHandler):
-    """A gRPC health server. Every service is SERVING except `down`, and `gone` is unknown."""
-
-    def handle(self) -> None:
-        """Responds to each complete request."""
-        try:
-            self.rfile.read(24)
-            self.wfile.write(frame(4, 0, 0))
-            question = b""
-            while head := self.rfile.read(9):
-                payload = self.rfile.read(int.from_bytes(head[:3], "big"))
-                kind, flags, stream = head[3], head[4], int.from_bytes(head[5:], "big")
-                if kind in (4, 6) and not flags & 1:
-                    self.wfile.write(frame(kind, 1, 0, payload if kind == 6 else b""))
-                question += payload if kind == 0 else b""
-                if kind == 0 and flags & 1:
-                    self.answer(stream, question)
-        except (ConnectionError, ssl.SSLError):
-            pass
-
-    def answer(self, stream: int, question: bytes) -> None:
-        """Sends a response and its status."""
-        kind = b"\x88" + literal(b"content-type", b"application/grpc")
-        status = b"5" if b"gone" in question else b"0"
-        health = b"\x08\x02" if b"down" in question else b"\x08\x01"
-        self.wfile.write(frame(1, 4, stream, kind))
-        if status == b"0":
-            self.wfile.write(frame(0, 0, stream, b"\0" + len(health).to_bytes(4, "big") + health))
-        self.wfile.write(frame(1, 5, stream, literal(b"grpc-status", status)))
-
-
-class Server(socketserver.ThreadingTCPServer):
-    """A server that stops when the script exits."""
-
-    daemon_threads = True
-    allow_reuse_address = True
-
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        """Ignores errors: a failed probe disconnects early."""
-
-
-def serve(handler: type[socketserver.BaseRequestHandler], context: ssl.SSLContext | None = None) -> int:
-    """Starts a server and returns its port."""
-    server = Server(("127.0.0.1", 0), handler)
-    if context:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return int(server.server_address[1])
-
-
-def certificates(folder: Path) -> Callable[[str], ssl.SSLContext]:
-    """Creates a CA and returns a function that issues certificates."""
-
-    def openssl(*arguments: str) -> None:
-        subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
-
-    openssl(
-        "req",
-        "-x509",
-        "-newkey",
-        "rsa:2048",
-        "-nodes",
-        "-keyout",
-        "ca.key",
-        "-out",
-        "ca.pem",
-        "-days",
-        "300",
-        "-subj",
-        "/C=DE/O=Test, Inc./CN=Authority",
-    )
-    names = "subjectAltName=DNS:localhost,DNS:*.test,IP:127.0.0.1"
-    subject = "/C=DE/ST=B/L=Berlin/O=A+B/OU=one/OU=two/CN=localhost/emailAddress=a@b.test"
-
-    def context(name: str) -> ssl.SSLContext:
-        days = {"good": "100", "expired": "-1"}[name]
-        Path(folder, "names").write_text(names)
-        openssl("req", "-newkey", "rsa:2048", "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject)
-        openssl(
-            "x509",
-            "-req",
-            "-in",
-            f"{name}.csr",
-            "-CA",
-            "ca.pem",
-            "-CAkey",
-            "ca.key",
-            "-CAcreateserial",
-            "-days",
-            days,
-            "-extfile",
-            "names",
-            "-out",
-            f"{name}.pem",
-        )
-        made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        made.load_cert_chain(folder / f"{name}.pem", folder / f"{name}.key")
-        return made
-
-    return context
-
-
-def cases(folder: Path, names: int) -> dict[str, tuple[Module, str]]:
-    """Returns the module and target of each probe, by module name."""
-    context = certificates(folder)
-    good, plain = context("good"), serve(Site)
-    secure, expired = serve(Site, good), serve(Site, context("expired"))
-    Mail.context = good
-    mail, health = serve(Mail), serve(Health)
-    http2 = context("good")
-    http2.set_alpn_protocols(["h2"])
-    health_tls = serve(Health, http2)
-    trusted = {"ca_file": str(folder / "ca.pem")}
+def test_blackbox_http_probes_match_upstream(testbed):
+    trusted = {"ca_file": create_ca(testbed.directory)}
+    contexts = (None, issue_certificate(testbed.directory, 100), issue_certificate(testbed.directory, -1))
+    plain, secure, expired = (testbed.backend(respond_as_site, tls=context).port for context in contexts)
     site, closed = f"http://127.0.0.1:{plain}", f"127.0.0.1:{free_port()}"
-    ehlo = {"send": "EHLO prober"}
     may_miss = {"header": "X-No", "regexp": "2", "allow_missing": True}
-
-    def ping(**settings: Any) -> Module:
-        return {"prober": "icmp", "icmp": {"preferred_ip_protocol": "ip4", **settings}}
-
-    starttls = (
-        {"expect": "^220 ([^ ]+) ESMTP (.+)$", "send": "EHLO ${1}"},
-        {"expect": "^250[ -]STARTTLS"},
-        {"send": "STARTTLS"},
-        {"expect": "^220"},
-        {"starttls": True},
-        ehlo,
-        {"expect": "^250 secure"},
-    )
-    server = f"127.0.0.1:{names}"
-    found = {
+    probes = {
         "plain": (web(), site),
         "no_scheme": (web(), f"127.0.0.1:{plain}/x"),
         "ip6": (web(preferred_ip_protocol="ip6", ip_protocol_fallback=False), site),
@@ -315,84 +157,67 @@ def cases(folder: Path, names: int) -> dict[str, tuple[Module, str]]:
         "trusts_all": (web(tls_config={"insecure_skip_verify": True}), f"https://localhost:{expired}"),
         "expired_refused": (web(tls_config=trusted), f"https://localhost:{expired}"),
         "unknown_refused": (web(), f"https://localhost:{secure}"),
+    }
+    assert_same_probes(testbed, probes)
+
+
+def test_blackbox_tcp_probes_match_upstream(testbed):
+    trusted, context = {"ca_file": create_ca(testbed.directory)}, issue_certificate(testbed.directory, 100)
+    secure, mail = testbed.backend(tls=context).port, serve_tcp(testbed, Mail, starttls=context)
+    closed = f"127.0.0.1:{free_port()}"
+    probes = {
         "tcp": (dialogue(), f"localhost:{mail}"),
         "tcp_closed": (dialogue(), closed),
         "tcp_no_port": (dialogue(), "localhost"),
         "tcp_tls": (dialogue(tls=True, tls_config=trusted), f"localhost:{secure}"),
         "tcp_refused": (dialogue(tls=True), f"localhost:{secure}"),
-        "mail": (dialogue(*starttls, tls_config=trusted), f"localhost:{mail}"),
+        "mail": (dialogue(*STARTTLS, tls_config=trusted), f"localhost:{mail}"),
         "mail_wrong": (dialogue({"expect": "^220 .*ESMTP", "send": "QUIT"}, {"expect": "^2"}), f"localhost:{mail}"),
         "mail_silent": (dialogue({"expect": "^999"}), f"localhost:{mail}"),
+    }
+    assert_same_probes(testbed, probes)
+
+
+def test_blackbox_icmp_probes_match_upstream(testbed):
+    probes = {
         "icmp": (ping(), "127.0.0.1"),
         "icmp_localhost": (ping(payload_size=3000), "localhost"),
         "icmp6": (ping(preferred_ip_protocol="ip6", ttl=7), "::1"),
         "icmp_whole": (ping(dont_fragment=True), "127.0.0.1"),
+    }
+    assert_same_probes(testbed, probes)
+
+
+def test_blackbox_grpc_probes_match_upstream(testbed):
+    trusted, context = {"ca_file": create_ca(testbed.directory)}, issue_certificate(testbed.directory, 100)
+    context.set_alpn_protocols(["h2"])
+    health, health_tls = serve_tcp(testbed, Health), serve_tcp(testbed, Health, tls=context)
+    closed = f"127.0.0.1:{free_port()}"
+    probes = {
         "grpc": ({"prober": "grpc", "grpc": {"preferred_ip_protocol": "ip4"}}, f"127.0.0.1:{health}"),
         "grpc_down": ({"prober": "grpc", "grpc": {"service": "down"}}, f"127.0.0.1:{health}"),
         "grpc_gone": ({"prober": "grpc", "grpc": {"service": "gone"}}, f"127.0.0.1:{health}"),
         "grpc_tls": ({"prober": "grpc", "grpc": {"tls": True, "tls_config": trusted}}, f"localhost:{health_tls}"),
         "grpc_closed": ({"prober": "grpc", "grpc": {}}, closed),
     }
-    found |= {
+    assert_same_probes(testbed, probes)
+
+
+def test_blackbox_dns_probes_match_upstream(testbed):
+    port = free_port()
+    testbed.process("dnsmasq", f"--port={port}", *DNSMASQ_FLAGS, ready=port)
+    server, closed = f"127.0.0.1:{port}", f"127.0.0.1:{free_port()}"
+    probes = {
         "dns": (name_server(), server),
         "dns_tcp": (name_server(transport_protocol="tcp"), server),
         "dns_any": (name_server(query_type=""), server),
-        "dns_soa": (name_server(query_type="SOA", query_name="zone.test"), f"127.0.0.2:{names}"),
+        "dns_soa": (name_server(query_type="SOA", query_name="zone.test"), f"127.0.0.2:{port}"),
         "dns_none": (name_server(query_name="none.test"), server),
         "dns_none_valid": (name_server(query_name="none.test", valid_rcodes=["NXDOMAIN"]), server),
         "dns_closed": (name_server(transport_protocol="tcp"), closed),
     }
-    records = {
-        "A": "a.test.\t7\tIN\tA\t127.0.0.9",
-        "TXT": 'a.test.\t7\tIN\tTXT\t"some \\"text\\"" "more"',
-        "MX": "a.test.\t7\tIN\tMX\t5 mail.test.",
-        "AAAA": "a.test.\t7\tIN\tAAAA\t::9",
-        "SRV": "a.test.\t7\tIN\tSRV\t1 2 80 web.test.",
-        "CAA": 'a.test.\t7\tIN\tCAA\t0 issue "ca.test"',
-        "NAPTR": 'a.test.\t7\tIN\tNAPTR\t1 2 "u" "sip" "!a!b!" .',
-    }
-    for kind, text in records.items():
+    for kind, text in DNS_RECORDS.items():
         for rule in ("matches", "all_match", "not_matches", "none_matches"):
             rules = {f"fail_if_{rule}_regexp": [f"^{re.escape(text)}$".replace("\\\t", "\t")]}
-            module = name_server(query_type=kind, validate_answer_rrs=rules)
-            found[f"dns_{kind}_{rule}"] = (module, server)
-    return found
-
-
-def main(program: str, exporter: str) -> int:
-    """Runs the comparison and prints the differences."""
-    wrong, shown = [], Exposition()
-    with tempfile.TemporaryDirectory() as text, ExitStack() as stack:
-        folder, names = Path(text), free_port()
-        records = [
-            "--address=/none.test/",
-            "--host-record=a.test,127.0.0.9,::9,7",
-            '--txt-record=a.test,some "text",more',
-            "--mx-host=a.test,mail.test,5",
-            "--srv-host=a.test,web.test,80,1,2",
-            "--caa-record=a.test,0,issue,ca.test",
-            "--naptr-record=a.test,1,2,u,sip,!a!b!",
-            "--auth-zone=zone.test",
-            "--local-ttl=7",
-            "--auth-server=ns.test,127.0.0.2",
-            "--auth-soa=42,me.zone.test",
-        ]
-        flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces", f"--port={names}"]
-        stack.enter_context(started("dnsmasq", *flags, "--listen-address=127.0.0.1,127.0.0.2", *records))
-        probed, config = cases(folder, names), folder / "modules.yml"
-        config.write_text(json.dumps({"modules": {name: module for name, (module, _) in probed.items()}}))
-        ours = stack.enter_context(corten(program, "blackbox", {"config_file": str(config)}, TARGET))
-        theirs = stack.enter_context(original(exporter, f"--config.file={config}"))
-        for name, (_, target) in probed.items():
-            query = urllib.parse.urlencode({"module": name, "target": target})
-            there, here = scrape(f"{theirs.url.replace('/metrics', '/probe')}?{query}"), scrape(f"{ours.url}?{query}")
-            wrong += [f"{name}: {line}" for line in differences(there, here, here, slack=0)]
-            shown.values |= {(f"{name} {family}", labels): value for (family, labels), value in there.values.items()}
-    return tell(wrong, KNOWN, shown)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    os.environ.pop("http_proxy", None)
-    sys.exit(main(*sys.argv[1:]))
+            probes[f"dns_{kind}_{rule}"] = (name_server(query_type=kind, validate_answer_rrs=rules), server)
+    assert_same_probes(testbed, probes)

@@ -1,26 +1,31 @@
-"""Compares cAdvisor with Corten on the same containers.
+"""The `cadvisor` exporter matches cAdvisor on the same Docker containers. CADVISOR is the path of its binary."""
 
-Usage: PYTHONPATH=gateway/tests/e2e cadvisor.py CORTEN EXPORTER
-
-The arguments are the paths of corten and cadvisor. The script starts a Docker engine, which requires root. Exits
-with 0 if all differences are known.
-"""
-
-import sys
-import tempfile
 import time
-from contextlib import ExitStack
 
-from engine import Engine
-from expositions import tell
-from program import compare, corten, original
+import pytest
+
+from e2e.exporters_compare.exporters import (
+    CADVISOR_LISTEN,
+    assert_same,
+    cadvisor_binary,
+    start_builtin,
+    start_upstream,
+)
+from e2e.harness.docker_engine import Engine
+
+pytestmark = [
+    pytest.mark.suite("cadvisor"),
+    pytest.mark.manual("needs a binary of cAdvisor, which builds only in a Git checkout"),
+    pytest.mark.needs("root", "dockerd"),
+    # cAdvisor probes cloud metadata addresses.
+    pytest.mark.namespaces("net"),
+]
 
 # Each container uses some CPU periodically, so that its counters increase.
 WORK = ["-c", "exec 3<> <(:); while :; do for i in {1..2000}; do :; done; read -t 0.2 -u 3; done"]
 
 LIMITS = {"Memory": 64 << 20, "MemoryReservation": 32 << 20, "CpuPeriod": 100_000, "CpuQuota": 50_000, "CpuShares": 512}
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|cadvisor_version_info",
@@ -38,24 +43,13 @@ KNOWN = (
 )
 
 
-def main(program: str, exporter: str) -> int:
-    """Runs the comparison and prints the differences."""
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
-        log = stack.enter_context(open(f"{folder}/log", "w+"))
-        engine = Engine(folder, log)
-        stack.callback(engine.end)
-        engine.run("/bin/bash", WORK, {"com.example/team": "shop"}, "free")
-        engine.run("/bin/bash", WORK, {}, "limited", LIMITS)
-        host = f"unix://{engine.socket}"
-        ours = stack.enter_context(corten(program, "cadvisor", {"docker_host": host}))
-        theirs = stack.enter_context(original(exporter, f"--docker={host}", listen="--listen_ip=127.0.0.1 --port={port}"))
-        # Upstream serves the values of its last periodic sample.
-        time.sleep(5)
-        found, there = compare(ours, theirs, slack=0.1)
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_cadvisor_matches_upstream(testbed):
+    program, engine = cadvisor_binary(), Engine(testbed)
+    engine.run("/bin/bash", WORK, {"com.example/team": "shop"}, "free")
+    engine.run("/bin/bash", WORK, {}, "limited", LIMITS)
+    host = f"unix://{engine.socket}"
+    ours = start_builtin(testbed, "cadvisor", {"docker_host": host})
+    theirs = start_upstream(testbed, program, f"--docker={host}", listen=CADVISOR_LISTEN)
+    # Upstream serves the values of its last periodic sample.
+    time.sleep(5)
+    assert_same(ours, theirs, KNOWN, slack=0.1)

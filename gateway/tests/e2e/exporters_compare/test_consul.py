@@ -1,24 +1,22 @@
-"""Compares consul_exporter with Corten on the same Consul agent.
+"""The `consul` exporter matches consul_exporter on a mock of a two-node cluster.
 
-Usage: PYTHONPATH=gateway/tests/e2e consul.py CORTEN EXPORTER [SERVER]
-
-The arguments are the paths of corten, consul_exporter and consul, which this script starts. Without SERVER, a mock
-simulates a two-node cluster. Exits with 0 if all differences are known.
+With CONSUL, the absolute path of a Consul binary, it uses a real server instead.
 """
 
 import base64
 import json
-import sys
-import tempfile
-import urllib.request
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
-from threading import Thread
+import os
 
-from expositions import free_port, tell, wait_for
-from program import compare, corten, original, started
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Response, Tool, free_port, http
+
+UPSTREAM = Tool.go("go/consul_exporter", "github.com/prometheus/consul_exporter@v0.8.0", "./cmd/consul_exporter")
+pytestmark = upstream_suite(UPSTREAM)
 
 KNOWN = (
     # The upstream exporter's own process.
@@ -50,8 +48,7 @@ def value(text: str) -> str:
 
 
 MEMBERS = [{"Name": "one", "Status": 1, "Tags": {"dc": "here"}}, {"Name": "two", "Status": 4, "Tags": {"dc": "here"}}]
-
-ANSWERS = {
+RESPONSES = {
     "/v1/status/peers": ["10.0.0.1:8300", "10.0.0.2:8300"],
     "/v1/status/leader": "10.0.0.1:8300",
     "/v1/catalog/nodes": [{"Node": "one"}, {"Node": "two"}],
@@ -77,67 +74,33 @@ ANSWERS = {
 }
 
 
-class Agent(BaseHTTPRequestHandler):
-    """A mock Consul agent."""
-
-    def do_GET(self) -> None:  # noqa: N802
-        """Responds from the table."""
-        answer = ANSWERS.get(self.path.split("?")[0])
-        body = json.dumps(answer).encode()
-        self.send_response(404 if answer is None else 200)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_: object) -> None:
-        """Disables request logging."""
-
-
-@contextmanager
-def cluster(program: str, folder: str) -> Iterator[str]:
-    """Starts a single Consul server and registers test data."""
+def start_consul(testbed, program):
+    """Starts a single server with test data, and returns its URL."""
     ports = {name: free_port() for name in ("http", "server", "serf_lan", "serf_wan")}
     settings = {
         "ports": {"dns": -1, "grpc": -1, "grpc_tls": -1, **ports},
         "bind_addr": "127.0.0.1",
         "client_addr": "127.0.0.1",
-        "data_dir": folder,
+        "data_dir": str(testbed.directory / "consul"),
         "server": True,
         "bootstrap": True,
         "disable_update_check": True,
         "services": [{"name": "web", "tags": ["a", "b"], "check": {"ttl": "1h", "status": "warning"}}, {"name": "db"}],
     }
-    Path(folder, "consul.json").write_text(json.dumps(settings))
-    with started(program, "agent", f"-config-file={folder}/consul.json"):
-        url = f"http://127.0.0.1:{ports['http']}"
-        while True:
-            wait_for(url)
-            with urllib.request.urlopen(f"{url}/v1/catalog/services?stale", timeout=10) as answer:
-                if "web" in json.load(answer):
-                    break
-        for key, text in (("app/limit", b"12.5"), ("app/name", b"text")):
-            urllib.request.urlopen(urllib.request.Request(f"{url}/v1/kv/{key}", text, method="PUT"), timeout=10).close()
-        yield url
+    (testbed.directory / "consul.json").write_text(json.dumps(settings))
+    url = f"http://127.0.0.1:{ports['http']}"
+    services = f"{url}/v1/catalog/services?stale"
+    testbed.process(program, "agent", "-config-file=consul.json", ready=lambda: "web" in http(services).json())
+    for key, text in (("app/limit", "12.5"), ("app/name", "text")):
+        http(f"{url}/v1/kv/{key}", text, method="PUT")
+    return url
 
 
-def main(program: str, exporter: str, server: str = "") -> int:
-    """Runs the comparison and prints the differences."""
-    agent = ThreadingHTTPServer(("127.0.0.1", 0), Agent)
-    Thread(target=agent.serve_forever, daemon=True).start()
-    url = f"http://127.0.0.1:{agent.server_port}"
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        if server:
-            url = stack.enter_context(cluster(server, folder))
-        ours = stack.enter_context(corten(program, "consul", {"server": url, "kv_prefix": "app", "timeout": "10s"}))
-        theirs = stack.enter_context(original(exporter, f"--consul.server={url}", "--kv.prefix=app"))
-        found, there = compare(ours, theirs)
-    agent.shutdown()
-    assert there.values["consul_up", frozenset()] == 1, "the original did not like an answer"
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_consul_matches_upstream(testbed):
+    if program := os.environ.get("CONSUL"):
+        url = start_consul(testbed, program)
+    else:
+        url = testbed.backend(lambda request: RESPONSES.get(request.path, Response(404))).url
+    ours = start_builtin(testbed, "consul", {"server": url, "kv_prefix": "app", "timeout": "10s"})
+    theirs = start_upstream(testbed, UPSTREAM.path, f"--consul.server={url}", "--kv.prefix=app")
+    assert assert_same(ours, theirs, KNOWN).value("consul_up") == 1

@@ -1,23 +1,16 @@
-"""Compares mysqld_exporter with Corten on the same MariaDB server.
+"""The `mysql` exporter matches mysqld_exporter on the same MariaDB server."""
 
-Usage: PYTHONPATH=gateway/tests/e2e mysql.py CORTEN EXPORTER [SERVER INSTALL]
+from e2e.exporters_compare.databases import MariaDb
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Tool
 
-The arguments are the paths of corten and mysqld_exporter, and of mariadbd and mariadb-install-db if they are not in
-PATH. The script starts a server in a temporary directory, as the user mysql if run as root. Exits with 0 if all
-differences are known.
-"""
-
-import os
-import shutil
-import subprocess
-import sys
-import tempfile
-import time
-from contextlib import ExitStack
-from pathlib import Path
-
-from expositions import free_port, tell
-from program import compare, corten, original, started
+UPSTREAM = Tool.go("go/mysqld_exporter", "github.com/prometheus/mysqld_exporter@v0.18.0")
+pytestmark = upstream_suite(UPSTREAM, "mariadbd")
 
 COLLECTORS = (
     "auto_increment.columns",
@@ -65,7 +58,6 @@ SELECT count(*) FROM app.things WHERE name LIKE 'i%';
 CHANGE MASTER 'main' TO MASTER_HOST='127.0.0.1', MASTER_PORT=1, MASTER_USER='nobody';
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process and self-metrics.
     r": (go|process|promhttp|mysqld_exporter)_|mysql_exporter_scrapes_total|mysql_exporter_last_scrape_error",
@@ -80,51 +72,13 @@ KNOWN = (
 )
 
 
-def main(program: str, exporter: str, server: str = "mariadbd", install: str = "mariadb-install-db") -> int:
-    """Runs the comparison and prints the differences."""
-    user = "mysql" if os.getuid() == 0 else None
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        folder, port = Path(name), free_port()
-        place = folder / "socket"
-        if user:
-            shutil.chown(folder, user)
-        settings = {
-            "datadir": folder / "data",
-            "socket": place,
-            "port": port,
-            "bind-address": "127.0.0.1",
-            "pid-file": folder / "pid",
-            "log-bin": "binlog",
-            "server-id": 1,
-            "performance-schema": 1,
-            "userstat": 1,
-        }
-        options = [f"--{name}={value}" for name, value in settings.items()]
-        first = [
-            install,
-            "--no-defaults",
-            f"--datadir={folder}/data",
-            "--auth-root-authentication-method=normal",
-            "--skip-test-db",
-        ]
-        subprocess.run(first, check=True, stdout=subprocess.DEVNULL, user=user, cwd=folder)
-        stack.enter_context(started(server, "--no-defaults", *options, user=user, folder=folder))
-        client = ["mariadb", "--no-defaults", f"--socket={place}", "--user=root"]
-        while subprocess.run([*client, "-e", "SELECT 1"], capture_output=True, check=False).returncode:
-            time.sleep(0.1)
-        subprocess.run(client, input=SETUP.encode(), check=True, stdout=subprocess.DEVNULL)
-        arguments = {"data_source_name": f"monitor:p@ss:/word@tcp(127.0.0.1:{port})/", "enable_collectors": COLLECTORS}
-        ours = stack.enter_context(corten(program, "mysql", arguments, PRIVILEGES))
-        credentials = folder / "client.cnf"
-        credentials.write_text(f"[client]\nuser=monitor\npassword=p@ss:/word\nhost=127.0.0.1\nport={port}\n")
-        flags = [f"--collect.{name}" for name in (*COLLECTORS, "mysql.user.privileges")]
-        theirs = stack.enter_context(original(exporter, f"--config.my-cnf={credentials}", *flags))
-        found, there = compare(ours, theirs)
-    assert there.values["mysql_up", frozenset()] == 1, "the server did not let the original in"
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_mysql_matches_upstream(testbed):
+    server = testbed.adopt(MariaDb(testbed, {"log-bin": "binlog", "server-id": 1, "userstat": 1}))
+    server.sql(SETUP)
+    source = f"monitor:p@ss:/word@tcp(127.0.0.1:{server.port})/"
+    ours = start_builtin(testbed, "mysql", {"data_source_name": source, "enable_collectors": COLLECTORS}, PRIVILEGES)
+    credentials = testbed.directory / "client.cnf"
+    credentials.write_text(f"[client]\nuser=monitor\npassword=p@ss:/word\nhost=127.0.0.1\nport={server.port}\n")
+    flags = [f"--collect.{name}" for name in (*COLLECTORS, "mysql.user.privileges")]
+    theirs = start_upstream(testbed, UPSTREAM.path, f"--config.my-cnf={credentials}", *flags)
+    assert assert_same(ours, theirs, KNOWN).value("mysql_up") == 1

@@ -1,21 +1,26 @@
-"""Checks Corten against a mock Oracle Database, and compares it with Oracle's exporter if one is given.
+"""The `oracledb` exporter reports the tables of a mock Oracle Database, and isolates failing databases.
 
-Usage: PYTHONPATH=gateway/tests/e2e oracledb.py CORTEN [EXPORTER]
-
-EXPORTER is oracle-db-appdev-monitoring, built with the tag goora. Exits with 0 if Corten reports the tables'
-contents and nothing differs.
+With ORACLEDB_EXPORTER, the absolute path of oracle-db-appdev-monitoring built with the tag goora, it also compares them.
 """
 
 import json
-import sys
-import tempfile
+import os
 import time
-from pathlib import Path
-from threading import Thread
 
-from expositions import Exposition, scrape, tell
-from program import compare, corten, original
-from tns import Server
+import pytest
+
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    exporters_suite,
+    serve,
+    start_builtin,
+    start_upstream,
+)
+from e2e.exporters_compare.expositions import scrape
+from e2e.exporters_compare.tns import Server
+from e2e.harness import wait_until
+
+pytestmark = exporters_suite("openssl")
 
 USER, PASSWORD, SERVICE = "c##corten", "p@ss/w#rd%", "shop-1.example"
 
@@ -75,91 +80,84 @@ HANGS = '[[metric]]\ncontext = "hangs"\nrequest = "SELECT pause FROM dual"\nmetr
 # The upstream exporter's own process, and scrape counts and durations.
 KNOWN = (r"missing: (go|process|promhttp)_", "build_info", r"value of oracledb_exporter_(\w+_seconds|\w+_total)")
 
-
-def value(shown: Exposition, metric: str, /, database: str = "default", **labels: str) -> float | None:
-    """The value of a series."""
-    return shown.values.get((f"oracledb_{metric}", frozenset({**labels, "database": database}.items())))
-
-
-def check_values(shown: Exposition) -> None:
-    """Checks that the metrics match the tables."""
-    for metric, labels, expected in [
-        ("up", {}, 1),
-        ("dbtype", {}, 3),
-        ("sessions_value", {"inst_id": "1", "status": "ACTIVE", "type": "USER"}, 2),
-        ("process_count", {"inst_id": "1"}, 3),
-        ("resource_limit_value", {"inst_id": "1", "resource_name": "branches"}, -1),
-        ("activity_parse_count_total", {"inst_id": "1"}, 123456789012),
-        ("wait_time_user_io", {"inst_id": "1", "con_id": "3"}, 12.34),
-        ("db_system_value", {"inst_id": "1", "name": "cpu_count"}, 2),
-        ("db_platform_value", {"inst_id": "2", "platform_name": "Linux x86 64-bit"}, 1),
-        ("cache_hit_ratio_value", {"inst_id": "1", "cache_hit_type": "Buffer Cache Hit Ratio"}, 99.875),
-        ("asm_diskgroup_free", {"inst_id": "2", "name": "DATA"}, 2**30),
-        ("tablespace_free", {"tablespace": "USERS", "type": "PERMANENT"}, 750 * 8192),
-        ("tablespace_used_percent", {"tablespace": "TEMP", "type": "TEMPORARY"}, 0.75),
-        ("many_value", {"name": "größe 500" + ".".rjust(300)}, -62.5),
-        ("sizes_bytes_bucket", {"le": "20"}, 8),
-    ]:
-        assert value(shown, metric, **labels) == expected, (metric, value(shown, metric, **labels))
-    names = [name for name, _ in shown.values]
-    assert (names.count("oracledb_top_sql_elapsed"), names.count("oracledb_many_value")) == (15, 500)
-    assert shown.values["oracledb_exporter_last_scrape_error", frozenset()] == 1
+EXPECTED = [
+    ("up", {}, 1),
+    ("dbtype", {}, 3),
+    ("sessions_value", {"inst_id": "1", "status": "ACTIVE", "type": "USER"}, 2),
+    ("process_count", {"inst_id": "1"}, 3),
+    ("resource_limit_value", {"inst_id": "1", "resource_name": "branches"}, -1),
+    ("activity_parse_count_total", {"inst_id": "1"}, 123456789012),
+    ("wait_time_user_io", {"inst_id": "1", "con_id": "3"}, 12.34),
+    ("db_system_value", {"inst_id": "1", "name": "cpu_count"}, 2),
+    ("db_platform_value", {"inst_id": "2", "platform_name": "Linux x86 64-bit"}, 1),
+    ("cache_hit_ratio_value", {"inst_id": "1", "cache_hit_type": "Buffer Cache Hit Ratio"}, 99.875),
+    ("asm_diskgroup_free", {"inst_id": "2", "name": "DATA"}, 2**30),
+    ("tablespace_free", {"tablespace": "USERS", "type": "PERMANENT"}, 750 * 8192),
+    ("tablespace_used_percent", {"tablespace": "TEMP", "type": "TEMPORARY"}, 0.75),
+    ("many_value", {"name": "größe 500" + ".".rjust(300)}, -62.5),
+    ("sizes_bytes_bucket", {"le": "20"}, 8),
+]
 
 
-def check_troubles(program: str, server: Server, place: str, file: Path) -> None:
-    """Checks that a hanging query, a wrong password and a wrong service do not affect other databases."""
-    file.write_text(HANGS)
+def value(exposition, metric, /, database="default", **labels):
+    return exposition.value(f"oracledb_{metric}", database=database, **labels)
+
+
+@pytest.fixture
+def server(testbed):
+    server = Server(SERVICE, USER, PASSWORD, TABLES)
+    server.address = f"127.0.0.1:{serve(testbed, server)}/{SERVICE}"
+    return server
+
+
+def start_oracle_exporter(testbed, program, server, custom):
+    settings = {
+        "databases": {"default": {"url": server.address, "username": USER, "password": PASSWORD, "maxOpenConns": 2}},
+        "metrics": {"custom": [str(custom)]},
+        "web": {"listenAddresses": ["${ADDRESS}"]},
+        "log": {"disable": 1},
+    }
+    config, environment = testbed.directory / "exporter.yaml", {"ADDRESS": "127.0.0.1:{port}"}
+    config.write_text(json.dumps(settings))
+    theirs = start_upstream(testbed, program, f"--config.file={config}", listen="", environment=environment)
+    wait_until(lambda: value(scrape(theirs.url), "dbtype") is not None, "the exporter logs in", 10, interval=0.2)
+    return theirs
+
+
+def test_oracledb_reports_the_tables(testbed, server):
+    custom = testbed.directory / "custom.toml"
+    custom.write_text(CUSTOM)
+    connection = f"oracle://{USER}:{PASSWORD}@{server.address}"
+    ours = start_builtin(testbed, "oracledb", {"connection_string": connection, "custom_metrics": [str(custom)]})
+    exposition = scrape(ours.url)
+    for metric, labels, expected in EXPECTED:
+        assert value(exposition, metric, **labels) == expected, metric
+    assert len(exposition.metrics["oracledb_top_sql_elapsed"]) == 15
+    assert len(exposition.metrics["oracledb_many_value"]) == 500
+    assert exposition.value("oracledb_exporter_last_scrape_error") == 1
+    assert server.logins == 1, "the session was not reused"
+    assert sum("printf" in sql for sql in server.asked) == 1, "scrapeinterval was ignored"
+    if program := os.environ.get("ORACLEDB_EXPORTER"):
+        assert_same(ours, start_oracle_exporter(testbed, program, server, custom), KNOWN, slack=0)
+
+
+def test_oracledb_isolates_a_hanging_query_and_failed_logins(testbed, server):
+    custom = testbed.directory / "custom.toml"
+    custom.write_text(HANGS)
     # Longer than the login timeout.
     server.denial_seconds = 5
-    logins = [("good", place, PASSWORD), ("denied", place, "wrong"), ("unknown", f"{place}x", PASSWORD)]
+    address = server.address
+    logins = [("good", address, PASSWORD), ("denied", address, "wrong"), ("unknown", f"{address}x", PASSWORD)]
     blocks = "".join(
         f'database {{\nname = "{name}"\nconnection_string = "{text}"\nusername = "{USER}"\npassword = "{password}"\n}}\n'
         for name, text, password in logins
     )
-    with corten(program, "oracledb", {"custom_metrics": [str(file)]}, blocks) as ours:
-        time.sleep(2)
-        shown = [scrape(ours.url) for _ in range(3)][-1]
-    assert [value(shown, "up", name) for name, _, _ in logins] == [1, 0, 0]
-    assert value(shown, "dbtype", "good") == 3
-    assert value(shown, "exporter_scrape_errors_total", "good", collector="hangs") == 4
-    assert server.denied == 1, "a wrong password is not tried until the account is locked"
-    assert server.cancelled >= 3, "what hangs is ended in the server"
-
-
-def main(program: str, exporter: str = "") -> int:
-    """Runs the checks and prints the differences."""
-    server = Server(SERVICE, USER, PASSWORD, TABLES)
-    Thread(target=server.serve_forever, daemon=True).start()
-    place = f"127.0.0.1:{server.server_address[1]}/{SERVICE}"
-    found: list[str] = []
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, "custom.toml")
-        file.write_text(CUSTOM)
-        arguments = {"connection_string": f"oracle://{USER}:{PASSWORD}@{place}", "custom_metrics": [str(file)]}
-        with corten(program, "oracledb", arguments) as ours:
-            shown = scrape(ours.url)
-            check_values(shown)
-            assert server.logins == 1, "the session is kept"
-            assert sum("printf" in sql for sql in server.asked) == 1, "scrapeinterval holds"
-            if exporter:
-                settings = Path(folder, "exporter.yaml")
-                database = {"url": place, "username": USER, "password": PASSWORD, "maxOpenConns": 2}
-                metrics, web = {"custom": [str(file)]}, {"listenAddresses": ["${ADDRESS}"]}
-                settings.write_text(json.dumps({"databases": {"default": database}, "metrics": metrics, "web": web, "log": {"disable": 1}}))
-                address = {"ADDRESS": "127.0.0.1:{port}"}
-                with original(exporter, f"--config.file={settings}", listen="", environment=address) as theirs:
-                    # The exporter logs in after it starts listening.
-                    for _ in range(50):
-                        if value(scrape(theirs.url), "dbtype") is not None:
-                            break
-                        time.sleep(0.2)
-                    found, shown = compare(ours, theirs, slack=0)
-        check_troubles(program, server, place, file)
-    server.shutdown()
-    return tell(found, KNOWN, shown)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) not in (2, 3):
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+    ours = start_builtin(testbed, "oracledb", {"custom_metrics": [str(custom)]}, blocks)
+    time.sleep(2)
+    exposition = [scrape(ours.url) for _ in range(3)][-1]
+    ours.process.stop()
+    assert [value(exposition, "up", name) for name, _, _ in logins] == [1, 0, 0]
+    assert value(exposition, "dbtype", "good") == 3
+    assert value(exposition, "exporter_scrape_errors_total", "good", collector="hangs") == 4
+    assert server.denied == 1, "retrying a wrong password would lock the account"
+    assert server.cancelled >= 3, "hanging queries were not cancelled in the server"

@@ -1,22 +1,17 @@
-"""Compares postgres_exporter with Corten on the same PostgreSQL server.
+"""The `postgres` exporter matches postgres_exporter on the same PostgreSQL server."""
 
-Usage: PYTHONPATH=gateway/tests/e2e postgres.py CORTEN EXPORTER [BINARIES]
+from e2e.exporters_compare.databases import Postgres
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Tool
 
-BINARIES is the directory with initdb and postgres, /usr/lib/postgresql/15/bin by default. The script starts a
-server in a temporary directory, as the user postgres if run as root. Exits with 0 if all differences are known.
-"""
-
-import os
-import shutil
-import subprocess
-import sys
-import tempfile
-import time
-from contextlib import ExitStack
-from pathlib import Path
-
-from expositions import Exposition, differences, free_port, scrape, tell
-from program import corten, original, started
+MODULE = "github.com/prometheus-community/postgres_exporter@v0.19.0"
+UPSTREAM = Tool.go("go/postgres_exporter", MODULE, "./cmd/postgres_exporter")
+pytestmark = upstream_suite(UPSTREAM, "postgresql")
 
 # The default collectors of both programs.
 DEFAULT = (
@@ -57,7 +52,6 @@ DELETE FROM things WHERE id < 100;
 VACUUM ANALYZE things;
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process and self-metrics.
     r": (go|process|promhttp)_|postgres_exporter_build_info|postgres_exporter_config|pg_exporter_",
@@ -77,50 +71,13 @@ KNOWN = (
 )
 
 
-def without_server(found: Exposition) -> Exposition:
-    """Removes the label `server`, which only some metrics have since release 0.20."""
-    values = {
-        (name, frozenset(label for label in labels if label[0] != "server")): value
-        for (name, labels), value in found.values.items()
-    }
-    return Exposition(found.types, values)
-
-
-def main(program: str, exporter: str, binaries: str = "/usr/lib/postgresql/15/bin") -> int:
-    """Runs the comparison and prints the differences."""
-    user = "postgres" if os.getuid() == 0 else None
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        folder, port = Path(name), free_port()
-        data = str(folder / "data")
-        if user:
-            shutil.chown(folder, user)
-        first = [f"{binaries}/initdb", "-D", data, "-U", "admin", "--auth=trust"]
-        subprocess.run(first, check=True, stdout=subprocess.DEVNULL, user=user, cwd=folder)
-        settings = {
-            "port": port,
-            "listen_addresses": "127.0.0.1",
-            "unix_socket_directories": folder,
-            "shared_preload_libraries": "pg_stat_statements",
-            "wal_level": "logical",
-        }
-        options = [f"--{name}={value}" for name, value in settings.items()]
-        stack.enter_context(started(f"{binaries}/postgres", "-D", data, *options, user=user, folder=folder))
-        psql = [f"{binaries}/psql", "-q", "-h", str(folder), "-p", str(port), "-U", "admin", "postgres"]
-        while subprocess.run([*psql, "-c", "SELECT 1"], capture_output=True, check=False).returncode:
-            time.sleep(0.1)
-        subprocess.run(psql, input=SETUP.encode(), check=True, stdout=subprocess.DEVNULL)
-        source = f"postgresql://monitor:p%40ssword@127.0.0.1:{port}/postgres?sslmode=disable"
-        arguments = {"data_source_names": [source], "enabled_collectors": DEFAULT + COLLECTORS}
-        ours = stack.enter_context(corten(program, "postgres", arguments))
-        flags = (f"--collector.{name}" for name in COLLECTORS)
-        theirs = stack.enter_context(original(exporter, *flags, environment={"DATA_SOURCE_NAME": source}))
-        before, there, after = scrape(ours.url), scrape(theirs.url), scrape(ours.url)
-    assert there.values["pg_up", frozenset()] == 1, "the server did not let the original in"
-    found = differences(without_server(there), without_server(before), without_server(after))
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_postgres_matches_upstream(testbed):
+    server = testbed.adopt(Postgres(testbed, {"wal_level": "logical"}))
+    server.sql(SETUP)
+    source = f"postgresql://monitor:p%40ssword@127.0.0.1:{server.port}/postgres?sslmode=disable"
+    arguments = {"data_source_names": [source], "enabled_collectors": DEFAULT + COLLECTORS}
+    ours = start_builtin(testbed, "postgres", arguments)
+    flags = (f"--collector.{name}" for name in COLLECTORS)
+    theirs = start_upstream(testbed, UPSTREAM.path, *flags, environment={"DATA_SOURCE_NAME": source})
+    # Since release 0.20, only some metrics have this label.
+    assert assert_same(ours, theirs, KNOWN, ignored_label="server").value("pg_up") == 1

@@ -1,25 +1,21 @@
-"""Compares ncabatoff's process-exporter with Corten on the same processes.
-
-Usage: PYTHONPATH=gateway/tests/e2e process.py CORTEN EXPORTER [PATTERN]
-
-The arguments are the paths of corten and process-exporter, and a pattern for command lines. Without PATTERN, the
-script starts its own processes. Exits with 0 if all differences are known.
-"""
+"""The `process` exporter matches ncabatoff's process-exporter on the same processes, threads and children."""
 
 import json
 import os
 import signal
-import subprocess
 import sys
-import tempfile
 import time
-from contextlib import ExitStack
-from pathlib import Path
 
-from expositions import tell
-from program import compare_live, corten, original
+from e2e.exporters_compare.exporters import (
+    SINGLE_DASH_LISTEN,
+    exporters_suite,
+    start_builtin,
+    start_upstream,
+    wait_until_same,
+)
 
-OWN = "work-to-[c]ompare"
+UPSTREAM = "prometheus-process-exporter"
+pytestmark = exporters_suite(UPSTREAM)
 
 MATCHER = """
 	matcher {
@@ -49,7 +45,6 @@ with open(os.devnull, "w") as held:
     time.sleep(300)
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|process_exporter_build_info",
@@ -64,49 +59,33 @@ KNOWN = (
 )
 
 
-def main(program: str, exporter: str, pattern: str = "") -> int:
-    """Runs the comparison and prints the differences."""
-    running: list[subprocess.Popen[bytes]] = []
+def test_process_matches_upstream(testbed):
+    # Only the workers of this run have the marker in their command line.
+    marker = f"worker-of-{os.getpid()}-"
 
-    def work(name: str, threads: int, children: int) -> None:
+    def start_worker(name, threads, children):
         code = WORKER.format(name=name, threads=threads, children=children)
-        # Use a new process group, so that its children can be stopped with it.
-        worker = subprocess.Popen([sys.executable, "-c", code, "work-to-compare"], start_new_session=True, stdout=subprocess.PIPE)
-        running.append(worker)
-        assert worker.stdout and worker.stdout.readline(), f"the worker {name} did not start"
+        worker = testbed.process(sys.executable, "-c", code, marker, name=name, start=False)
+        worker.ready = lambda: "ready" in worker.output()
+        return worker.start()
 
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        try:
-            if not pattern:
-                for name, threads, children in (("web", 3, 0), ("web", 3, 1), ("single", 0, 1), ("busy", 1, 0)):
-                    work(name, threads, children)
-                time.sleep(1)
-            config = Path(folder, "config.yml")
-            group = {"name": "{{.Comm}}", "cmdline": [pattern or OWN]}
-            config.write_text(json.dumps({"process_names": [group]}))
-            # Each exporter has its own baseline, so no page fault may occur between their starts.
-            for process in running:
-                os.killpg(process.pid, signal.SIGSTOP)
-                os.waitpid(process.pid, os.WUNTRACED)
-            ours = stack.enter_context(corten(program, "process", {}, MATCHER % json.dumps(pattern or OWN)))
-            flags = ("-children", "-threads", "-gather-smaps", f"-config.path={config}")
-            theirs = stack.enter_context(original(exporter, *flags, listen="-web.listen-address=127.0.0.1:{port}"))
-            for process in running:
-                os.killpg(process.pid, signal.SIGCONT)
-            # Both count from their first scrape. Processes started later count from their start.
-            time.sleep(1)
-            if not pattern:
-                work("late", 2, 1)
-            time.sleep(2)
-            found, there = compare_live(ours, theirs, KNOWN, slack=0.2)
-        finally:
-            for process in running:
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
-    return tell(found, KNOWN, there)
+    workers = [start_worker(*shape) for shape in (("web", 3, 0), ("web", 3, 1), ("single", 0, 1), ("busy", 1, 0))]
+    time.sleep(1)
+    config = testbed.directory / "config.yml"
+    config.write_text(json.dumps({"process_names": [{"name": "{{.Comm}}", "cmdline": [marker]}]}))
 
+    # Each exporter has its own baseline, so no page fault may occur between their starts.
+    for worker in workers:
+        os.killpg(worker.pid, signal.SIGSTOP)
+        os.waitpid(worker.pid, os.WUNTRACED)
+    ours = start_builtin(testbed, "process", {}, MATCHER % json.dumps(marker))
+    flags = ("-children", "-threads", "-gather-smaps", f"-config.path={config}")
+    theirs = start_upstream(testbed, UPSTREAM, *flags, listen=SINGLE_DASH_LISTEN)
+    for worker in workers:
+        os.killpg(worker.pid, signal.SIGCONT)
 
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+    # Both count from their first scrape. Processes started later count from their start.
+    time.sleep(1)
+    start_worker("late", 2, 1)
+    time.sleep(2)
+    wait_until_same(ours, theirs, KNOWN, slack=0.2)

@@ -1,23 +1,39 @@
-"""Compares redis_exporter with Corten on the same Redis server.
-
-Usage: PYTHONPATH=gateway/tests/e2e redis.py CORTEN EXPORTER [SERVER]
-
-The arguments are the paths of corten, redis_exporter and redis-server. The script starts a server and a replica.
-Exits with 0 if all differences are known.
-"""
+"""The `redis` exporter matches redis_exporter on the same Redis server, and on its replica."""
 
 import socket
-import sys
-import tempfile
 import time
-from contextlib import ExitStack
 
-from expositions import Exposition, free_port, tell
-from program import compare, corten, original, started
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Tool, free_ports, wait_until
+
+UPSTREAM = Tool.go("go/redis_exporter", "github.com/oliver006/redis_exporter@v1.99.0")
+pytestmark = upstream_suite(UPSTREAM, "redis-server")
 
 KEYS = ["db0=key*", "db3=other_*"]
-STREAMS = ["db0=stream"]
-GROUPS = "^(.*)_[^_]+$"
+ARGUMENTS = {
+    "check_keys": KEYS,
+    "count_keys": KEYS,
+    "check_streams": ["db0=stream"],
+    "check_key_groups": ["^(.*)_[^_]+$"],
+    "export_client_list": True,
+    "export_client_port": True,
+    "ping_on_connect": True,
+    "incl_system_metrics": True,
+}
+FLAGS = (
+    *(f"--{name.replace('_', '-')}={','.join(value)}" for name, value in ARGUMENTS.items() if value is not True),
+    "--export-client-list",
+    "--export-client-port",
+    "--ping-on-connect",
+    "--include-system-metrics",
+    # Alloy's default differs from the exporter's.
+    "--include-metrics-for-empty-databases=false",
+)
 
 SETUP = """
 SET key_number 12.5
@@ -41,7 +57,6 @@ SELECT 3
 SET other_a 1
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|redis_exporter_build_info",
@@ -56,62 +71,25 @@ KNOWN = (
 )
 
 
-def ask(port: int, commands: str) -> str:
+def execute(port, commands):
     """Sends one command per line and returns the responses."""
-    answers = b""
-    with socket.create_connection(("127.0.0.1", port)) as server:
+    responses = b""
+    with socket.create_connection(("127.0.0.1", port)) as connection:
         for line in commands.strip().splitlines():
-            server.sendall(f"{line}\r\n".encode())
-            answers += server.recv(1 << 16)
-    return answers.decode()
+            connection.sendall(f"{line}\r\n".encode())
+            responses += connection.recv(1 << 16)
+    return responses.decode()
 
 
-def wait_for(port: int, answer: str, command: str = "PING") -> None:
-    """Waits until a command returns `answer`."""
-    while True:
-        try:
-            if answer in ask(port, command):
-                return
-        except OSError:
-            pass
-        time.sleep(0.05)
-
-
-def main(program: str, exporter: str, server: str = "redis-server") -> int:
-    """Runs the comparison and prints the differences."""
-    master, replica = free_port(), free_port()
-    found, shown = [], Exposition()
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        options = ("--bind", "127.0.0.1", "--dir", folder, "--save", "", "--enable-debug-command", "yes")
-        for port, more in ((master, ()), (replica, ("--replicaof", f"127.0.0.1 {master}"))):
-            stack.enter_context(started(server, "--port", str(port), *options, *more))
-            wait_for(port, "PONG")
-        ask(master, SETUP.format(long="x" * 3000))
-        wait_for(replica, "connected", "ROLE")
-        time.sleep(2)
-        for port in (master, replica):
-            address = f"redis://127.0.0.1:{port}"
-            arguments = {
-                "redis_addr": address,
-                "check_keys": KEYS,
-                "count_keys": KEYS,
-                "check_streams": STREAMS,
-                "check_key_groups": [GROUPS],
-            }
-            shows = dict.fromkeys(("export_client_list", "export_client_port", "ping_on_connect", "incl_system_metrics"), True)
-            ours = stack.enter_context(corten(program, "redis", {**arguments, **shows}))
-            flags = [f"--check-keys={','.join(KEYS)}", f"--count-keys={','.join(KEYS)}", f"--check-streams={','.join(STREAMS)}"]
-            flags += [f"--check-key-groups={GROUPS}", "--export-client-list", "--export-client-port", f"--redis.addr={address}"]
-            # Use Alloy's defaults where they differ from the exporter's.
-            flags += ["--include-metrics-for-empty-databases=false", "--ping-on-connect", "--include-system-metrics"]
-            theirs = stack.enter_context(original(exporter, *flags))
-            differs, there = compare(ours, theirs)
-            found += differs
-            shown.values |= {(f"{port} {name}", labels): value for (name, labels), value in there.values.items()}
-    return tell(found, KNOWN, shown)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_redis_matches_upstream(testbed):
+    primary, replica = free_ports(2)
+    server = ("redis-server", "--bind", "127.0.0.1", "--save", "", "--enable-debug-command", "yes", "--port")
+    testbed.process(*server, primary, ready=lambda: "PONG" in execute(primary, "PING"))
+    testbed.process(*server, replica, "--replicaof", f"127.0.0.1 {primary}", ready=replica)
+    execute(primary, SETUP.format(long="x" * 3000))
+    wait_until(lambda: "connected" in execute(replica, "ROLE"), "the replica is connected")
+    time.sleep(2)
+    for port in (primary, replica):
+        address = f"redis://127.0.0.1:{port}"
+        ours = start_builtin(testbed, "redis", {"redis_addr": address, **ARGUMENTS})
+        assert_same(ours, start_upstream(testbed, UPSTREAM.path, f"--redis.addr={address}", *FLAGS), KNOWN)

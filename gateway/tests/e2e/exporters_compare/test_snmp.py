@@ -1,25 +1,27 @@
-"""Compares snmp_exporter with Corten on the same SNMP agent.
+"""The `snmp` exporter matches snmp_exporter on the same snmpd, for each module and each kind of authentication.
 
-Usage: PYTHONPATH=gateway/tests/e2e snmp.py CORTEN EXPORTER SNMPD [FILE]
-
-The arguments are the paths of corten, snmp_exporter, snmpd and an `snmp.yml`. Without FILE, both use the built-in
-modules. Exits with 0 if all differences are known.
+Both use the built-in modules, or those of the snmp.yml in SNMP_MODULES.
 """
 
 import json
+import os
 import re
-import subprocess
-import sys
-import tempfile
-import urllib.parse
-from contextlib import ExitStack
-from itertools import product
 from pathlib import Path
 
-from expositions import Exposition, differences, free_port, scrape, tell
-from program import corten, original, started
+import pytest
 
-BUILT_IN = Path(__file__).parents[3] / "libs/collectors/src/snmp/modules.yml"
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import REPOSITORY, Tool, free_port, run
+
+UPSTREAM = Tool.go("go/snmp_exporter", "github.com/prometheus/snmp_exporter@v0.29.0")
+pytestmark = upstream_suite(UPSTREAM, "snmpd")
+
+BUILT_IN = REPOSITORY / "gateway/libs/collectors/src/snmp/modules.yml"
 
 # The modules that a local agent supports.
 MODULES = ("system", "if_mib", "hrSystem", "hrStorage", "hrDevice", "ucd_la_table", "ucd_memory", "ucd_system_stats", "special")
@@ -33,6 +35,7 @@ USERS = (
     ("SHA384", "SHA-384", "AES256", "AES-256"),
     ("SHA512", "SHA-512", "AES256", "AES-256"),
 )
+
 # Covers what the modules above do not: other types, row filters and chained lookups.
 SPECIAL = r"""
   special:
@@ -108,14 +111,14 @@ SPECIAL = r"""
         help: a
         indexes: [{labelname: name, type: DisplayString}, {labelname: row, type: gauge}]
 """
+
 DEVICE = """
 	target "agent" {
 		address = "%s"
 	}
 """
-PASSWORDS = ("signed with this", "hidden with this")
+AUTH_PASSWORD, PRIV_PASSWORD = "signed with this", "hidden with this"
 
-# Known differences and their reasons.
 KNOWN = (
     # Corten reports success per module, whereas upstream fails the whole scrape.
     r"only here: snmp_scrape_success",
@@ -129,92 +132,66 @@ KNOWN = (
 )
 
 
-def credentials() -> dict[str, dict[str, object]]:
-    """A community for the versions that have them, and a user for each pair of protocols."""
-    signing, hiding = PASSWORDS
-    auths: dict[str, dict[str, object]] = {
-        "v1": {"version": 1, "community": "secret"},
-        "v2": {"version": 2, "community": "secret"},
-        "signed": {
-            "version": 3,
-            "username": "userMD5",
-            "security_level": "authNoPriv",
-            "auth_protocol": "MD5",
-            "password": signing,
-        },
-    }
-    for name, _, hidden, _ in USERS:
-        auths[name] = {
-            "version": 3,
-            "username": f"user{name}",
-            "security_level": "authPriv",
-            "auth_protocol": name,
-            "password": signing,
-            "priv_protocol": hidden,
-            "priv_password": hiding,
-        }
-    return auths
+def user_auth(protocol, level, **privacy):
+    user = {"version": 3, "username": f"user{protocol}", "security_level": level}
+    return user | {"auth_protocol": protocol, "password": AUTH_PASSWORD, **privacy}
 
 
-def agent(port: int) -> str:
-    """The configuration of snmpd."""
-    signing, hiding = PASSWORDS
-    lines = [f"agentaddress udp:127.0.0.1:{port}", "rocommunity secret 127.0.0.1", "sysLocation rack 7"]
-    for name, said in (("heat", "41.5 C"), ("date", "2024-02-29 12:30:01"), ("hot", "a hot one")):
-        lines.append(f'extend {name} /bin/echo "{said}"')
-    for name, signed, _, hidden in USERS:
-        lines.append(f'createUser user{name} {signed} "{signing}" {hidden} "{hiding}"')
+AUTHS = {
+    "v1": {"version": 1, "community": "secret"},
+    "v2": {"version": 2, "community": "secret"},
+    "signed": user_auth("MD5", "authNoPriv"),
+    **{auth: user_auth(auth, "authPriv", priv_protocol=priv, priv_password=PRIV_PASSWORD) for auth, _, priv, _ in USERS},
+}
+
+
+def start_agent(testbed):
+    """Returns the address of the agent."""
+    # The unconnected pair gives snmpd MAC addresses to report.
+    run("ip", "link", "add", "type", "veth")
+    address, directory = f"127.0.0.1:{free_port()}", testbed.directory
+    lines = [f"agentaddress udp:{address}", "rocommunity secret 127.0.0.1", "sysLocation rack 7"]
+    for name, output in (("heat", "41.5 C"), ("date", "2024-02-29 12:30:01"), ("hot", "a hot one")):
+        lines.append(f'extend {name} /bin/echo "{output}"')
+    for name, auth, _, priv in USERS:
+        lines.append(f'createUser user{name} {auth} "{AUTH_PASSWORD}" {priv} "{PRIV_PASSWORD}"')
         lines.append(f"rouser user{name} auth")
-    return "\n".join(lines) + "\n"
+    (directory / "snmpd.conf").write_text("\n".join(lines) + "\n")
+    flags = ("-f", "-Lo", "-C", "-c", directory / "snmpd.conf", "-p", directory / "pid")
+    environment = {"SNMP_PERSISTENT_DIR": directory, "MIBS": ""}
+    testbed.process("snmpd", *flags, environment=environment, ready=(directory / "pid").exists)
+    return address
 
 
-def without_modules(found: Exposition) -> Exposition:
-    """Removes the label `module`, which was added in release 0.24."""
-    values = {
-        (name, frozenset(label for label in labels if label[0] != "module")): value
-        for (name, labels), value in found.values.items()
-    }
-    return Exposition(found.types, values)
-
-
-def remove_unsupported_fields(file: Path, exporter: str) -> None:
-    """Removes the fields that snmp_exporter 0.29 cannot parse, if this exporter rejects them."""
-    errors = subprocess.run([exporter, "--dry-run", f"--config.file={file}"], capture_output=True, text=True, check=False).stderr
-    text = file.read_text()
+def write_config(path):
+    modules = Path(os.environ.get("SNMP_MODULES", BUILT_IN)).read_text()
+    # Replace the file's credentials. JSON is valid YAML and fits on one line.
+    modules = re.sub(r"(?m)^auths:\n(?:[ #].*\n|\n)*", "", modules)
+    text = f"auths: {json.dumps(AUTHS)}\n{modules}{SPECIAL}"
+    path.write_text(text)
+    errors = run(UPSTREAM.path, "--dry-run", f"--config.file={path}", check=False).stderr
     if "field enum_values not found" in errors:
         # Only this module has enum_values in a lookup, and it is not in MODULES.
         text = re.sub(r"(?m)^  printer_mib:\n(?:    .*\n|\n)*", "", text)
     if "field display_hint not found" in errors:
         print("display_hint is not compared: this snmp_exporter does not support it")
         text = re.sub(r"(?m)^ +display_hint: .*\n", "", text)
-    file.write_text(text)
+    path.write_text(text)
 
 
-def main(program: str, exporter: str, snmpd: str, modules: str = str(BUILT_IN)) -> int:
-    """Runs the comparison and prints the differences."""
-    port, failed = free_port(), 0
-    address = f"127.0.0.1:{port}"
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        file = Path(folder, "snmp.yml")
-        Path(folder, "snmpd.conf").write_text(agent(port))
-        # Replace the file's credentials. JSON is valid YAML and fits on one line.
-        text = re.sub(r"^auths:\n(?:[ #].*\n|\n)*", "", Path(modules).read_text(), flags=re.MULTILINE)
-        file.write_text(f"auths: {json.dumps(credentials())}\n{text}{SPECIAL}")
-        remove_unsupported_fields(file, exporter)
-        flags = ("-f", "-Lo", "-C", "-c", f"{folder}/snmpd.conf", "-p", f"{folder}/pid")
-        stack.enter_context(started(snmpd, *flags, environment={"SNMP_PERSISTENT_DIR": folder, "MIBS": ""}))
-        ours = stack.enter_context(corten(program, "snmp", {"config_file": str(file)}, DEVICE % address))
-        theirs = stack.enter_context(original(exporter, f"--config.file={file}"))
-        asked = theirs.url.replace("/metrics", "/snmp")
-        for auth, module in product(credentials(), MODULES):
-            query = urllib.parse.urlencode({"target": address, "module": module, "auth": auth})
-            before, there, after = (without_modules(scrape(f"{url}?{query}")) for url in (ours.url, asked, ours.url))
-            print(f"{auth} {module}: ", end="")
-            failed |= tell(differences(there, before, after), KNOWN, there)
-    return failed
+@pytest.fixture(scope="module")
+def exporters(module_testbed):
+    address, config = start_agent(module_testbed), module_testbed.directory / "snmp.yml"
+    write_config(config)
+    ours = start_builtin(module_testbed, "snmp", {"config_file": str(config)}, DEVICE % address)
+    theirs = start_upstream(module_testbed, UPSTREAM.path, f"--config.file={config}")
+    theirs.url = theirs.url.replace("/metrics", "/snmp")
+    return ours, theirs, address
 
 
-if __name__ == "__main__":
-    if len(sys.argv) < 4:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+@pytest.mark.parametrize("module", MODULES)
+@pytest.mark.parametrize("auth", AUTHS)
+def test_snmp_matches_upstream(exporters, auth, module):
+    ours, theirs, address = exporters
+    # Releases before 0.24 lack this label.
+    assert_same(ours, theirs, KNOWN, ignored_label="module", target=address, module=module, auth=auth)

@@ -1,36 +1,29 @@
-"""Compares squid-exporter with Corten on the same Squid server.
+"""The `squid` exporter matches squid-exporter on the same Squid server."""
 
-Usage: PYTHONPATH=gateway/tests/e2e squid.py CORTEN EXPORTER [SERVER]
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Response, Tool, free_port, http
 
-The arguments are the paths of corten, squid-exporter 1.13 or later, and squid, which this script starts. Exits with
-0 if all differences are known.
-"""
-
-import sys
-import tempfile
-import urllib.request
-from contextlib import ExitStack
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
-from threading import Thread
-
-from expositions import free_port, tell, wait_for
-from program import compare, corten, original, started
+UPSTREAM = Tool.go("go/squid-exporter", "github.com/boynux/squid-exporter@v1.13.0")
+pytestmark = upstream_suite(UPSTREAM, "squid")
 
 CONFIGURATION = """
 http_port 127.0.0.1:{port}
 visible_hostname localhost
 pid_filename none
-cache_log {folder}/log
+cache_log {directory}/log
 access_log none
-coredump_dir {folder}
+coredump_dir {directory}
 cache_mem 8 MB
 shutdown_lifetime 0 seconds
 acl here src 127.0.0.1
 http_access allow here
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|squid_exporter_build_info",
@@ -41,45 +34,16 @@ KNOWN = (
 )
 
 
-class Pages(BaseHTTPRequestHandler):
-    """A server behind the proxy."""
-
-    def do_GET(self) -> None:  # noqa: N802
-        """Responds with a cacheable page."""
-        self.send_response(200)
-        self.send_header("Content-Length", "5")
-        self.send_header("Cache-Control", "max-age=600")
-        self.end_headers()
-        self.wfile.write(b"hello")
-
-    def log_message(self, *_: object) -> None:
-        """Disables request logging."""
-
-
-def main(program: str, exporter: str, server: str = "/usr/sbin/squid") -> int:
-    """Runs the comparison and prints the differences."""
-    port = free_port()
-    pages = ThreadingHTTPServer(("127.0.0.1", 0), Pages)
-    Thread(target=pages.serve_forever, daemon=True).start()
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        Path(folder).chmod(0o777)
-        file = Path(folder, "squid.conf")
-        file.write_text(CONFIGURATION.format(folder=folder, port=port))
-        stack.enter_context(started(server, "--foreground", "-f", str(file)))
-        url = f"http://127.0.0.1:{port}"
-        wait_for(url)
-        proxy = urllib.request.build_opener(urllib.request.ProxyHandler({"http": url}))
-        for number in range(10):
-            proxy.open(f"http://127.0.0.1:{pages.server_port}/{number % 3}", timeout=10).read()
-        ours = stack.enter_context(corten(program, "squid", {"address": f"127.0.0.1:{port}"}))
-        flags = ("-squid-hostname", "127.0.0.1", "-squid-port", str(port))
-        theirs = stack.enter_context(original(exporter, *flags, listen="-listen 127.0.0.1:{port}"))
-        found, there = compare(ours, theirs)
-    pages.shutdown()
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_squid_matches_upstream(testbed):
+    port, config = free_port(), testbed.directory / "squid.conf"
+    # Squid writes its log as another user.
+    testbed.directory.chmod(0o777)
+    config.write_text(CONFIGURATION.format(directory=testbed.directory, port=port))
+    # A killed server leaks its shared memory.
+    testbed.callback(testbed.process("squid", "--foreground", "-f", config, ready=port).stop)
+    origin = testbed.backend(lambda _: Response(200, "hello", {"Cache-Control": "max-age=600"}))
+    for number in range(10):
+        http(f"{origin.url}/{number % 3}", proxies={"http": f"http://127.0.0.1:{port}"}, timeout=10)
+    ours = start_builtin(testbed, "squid", {"address": f"127.0.0.1:{port}"})
+    flags = ("-squid-hostname", "127.0.0.1", "-squid-port", port)
+    assert_same(ours, start_upstream(testbed, UPSTREAM.path, *flags, listen="-listen 127.0.0.1:{port}"), KNOWN)

@@ -1,20 +1,19 @@
-"""Sends the same lines to statsd_exporter and Corten, and compares the metrics.
-
-Usage: PYTHONPATH=gateway/tests/e2e statsd.py CORTEN EXPORTER
-
-The arguments are the paths of corten and statsd_exporter. Exits with 0 if all differences are known.
-"""
+"""The `statsd` exporter and statsd_exporter expose the same metrics for the same lines and mappings."""
 
 import random
 import socket
-import sys
-import tempfile
 import time
-from contextlib import ExitStack
-from pathlib import Path
 
-from expositions import free_port, tell
-from program import compare, corten, original
+from e2e.exporters_compare.exporters import (
+    assert_same,
+    start_builtin,
+    start_upstream,
+    upstream_suite,
+)
+from e2e.harness import Tool, free_ports
+
+UPSTREAM = Tool.go("go/statsd_exporter", "github.com/prometheus/statsd_exporter@v0.28.0")
+pytestmark = upstream_suite(UPSTREAM)
 
 MAPPINGS = """
 defaults:
@@ -87,7 +86,6 @@ bad:x|c
 bad:1|c|#broken
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp|net_conntrack)_|statsd_exporter_(build_info|config_reload|relay_|udp_packet_drops)",
@@ -106,27 +104,17 @@ def send(lines: list[str], port: int) -> None:
             time.sleep(0.001)
 
 
-def main(program: str, exporter: str) -> int:
-    """Runs the comparison and prints the differences."""
+def test_statsd_matches_upstream(testbed):
     numbers = random.Random(1)
-    lines = LINES.strip().splitlines()
-    lines += [f"latency:{numbers.lognormvariate(3, 1):.3f}|ms" for _ in range(5000)]
-    here, there = (f"127.0.0.1:{free_port()}" for _ in range(2))
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        file = Path(folder, "mapping.yml")
-        file.write_text(MAPPINGS)
-        arguments = {"listen_udp": here, "listen_tcp": "", "mapping_config_path": str(file)}
-        ours = stack.enter_context(corten(program, "statsd", arguments))
-        flags = (f"--statsd.mapping-config={file}", f"--statsd.listen-udp={there}", "--statsd.listen-tcp=")
-        theirs = stack.enter_context(original(exporter, *flags))
-        for address in (here, there):
-            send(lines, int(address.split(":")[1]))
-        time.sleep(1)
-        found, shown = compare(ours, theirs)
-    return tell(found, KNOWN, shown)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+    lines = LINES.strip().splitlines() + [f"latency:{numbers.lognormvariate(3, 1):.3f}|ms" for _ in range(5000)]
+    our_port, their_port = free_ports(2)
+    mappings = testbed.directory / "mapping.yml"
+    mappings.write_text(MAPPINGS)
+    arguments = {"listen_udp": f"127.0.0.1:{our_port}", "listen_tcp": "", "mapping_config_path": str(mappings)}
+    ours = start_builtin(testbed, "statsd", arguments)
+    listen = (f"--statsd.listen-udp=127.0.0.1:{their_port}", "--statsd.listen-tcp=")
+    theirs = start_upstream(testbed, UPSTREAM.path, f"--statsd.mapping-config={mappings}", *listen)
+    send(lines, our_port)
+    send(lines, their_port)
+    time.sleep(1)
+    assert_same(ours, theirs, KNOWN)

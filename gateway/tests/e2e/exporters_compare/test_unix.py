@@ -1,19 +1,17 @@
-"""Compares node_exporter with Corten on this machine.
+"""The `unix` exporter matches node_exporter on this host, with the default collectors and some optional ones."""
 
-Usage: PYTHONPATH=gateway/tests/e2e unix.py CORTEN EXPORTER
+from e2e.exporters_compare.exporters import (
+    exporters_suite,
+    start_builtin,
+    start_upstream,
+    wait_until_same,
+)
+from e2e.harness.programs import NODE_EXPORTER
 
-The arguments are the paths of corten and node_exporter. Both run their default collectors and some optional ones.
-Exits with 0 if all differences are known.
-"""
+pytestmark = exporters_suite(NODE_EXPORTER)
 
-import sys
-
-from expositions import tell
-from program import compare_live, corten, original
-
-# Optional collectors that both have.
-MORE = ("buddyinfo", "cgroups", "interrupts", "ksmd", "meminfo_numa", "processes", "softirqs", "tcpstat")
-MORE += ("drbd", "network_route", "qdisc", "swap", "xfrm")
+OPTIONAL = ("buddyinfo", "cgroups", "interrupts", "ksmd", "meminfo_numa", "processes", "softirqs", "tcpstat")
+OPTIONAL += ("drbd", "network_route", "qdisc", "swap", "xfrm")
 
 # Metrics that Alloy exposes only if configured.
 GUESTS = """
@@ -22,7 +20,6 @@ GUESTS = """
 	}
 """
 
-# Known differences and their reasons.
 KNOWN = (
     # The upstream exporter's own process.
     r": (go|process|promhttp)_|node_exporter_build_info",
@@ -41,15 +38,7 @@ KNOWN = (
 )
 
 
-def main(program: str, exporter: str) -> int:
-    """Runs the comparison and prints the differences."""
-    flags = (f"--collector.{name}" for name in MORE)
-    with corten(program, "unix", {"enable_collectors": MORE}, GUESTS) as ours, original(exporter, *flags) as theirs:
-        found, there = compare_live(ours, theirs, KNOWN)
-    return tell(found, KNOWN, there)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+def test_unix_matches_upstream(testbed):
+    ours = start_builtin(testbed, "unix", {"enable_collectors": OPTIONAL}, GUESTS)
+    theirs = start_upstream(testbed, NODE_EXPORTER.path, *(f"--collector.{name}" for name in OPTIONAL))
+    wait_until_same(ours, theirs, KNOWN)

@@ -1,5 +1,5 @@
-//! Tests of metrics files and rows. `gateway/tests/e2e/exporters_compare/oracledb.py` tests sessions
-//! against a mock server.
+//! Tests of metrics files and rows. `gateway/tests/e2e/exporters_compare/test_oracledb.py`
+//! tests sessions against a mock server.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
 //! Probes against local test servers. The expected metrics are those of `blackbox_exporter`, as
-//! verified by `gateway/tests/e2e/exporters_compare/blackbox.py`.
+//! verified by `gateway/tests/e2e/exporters_compare/test_blackbox.py`.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
