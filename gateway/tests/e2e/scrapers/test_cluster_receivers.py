@@ -1,54 +1,69 @@
-"""Checks `k8s_cluster`, `k8sobjects` and leader election against kube-apiserver. Start it with `run`."""
+"""`k8sobjects`, `k8s_cluster` and leader election work against kube-apiserver, and through kills."""
 
-import json
-import os
 import time
 
-from harness import Gateway, attributes
-from install_chart import PROCESSES, expect, run, start_control_plane
+import pytest
 
-ACCESS = {"auth_type": "kubeConfig"}
+from e2e.harness.programs import KUBERNETES
+from e2e.kubernetes.cluster import start_control_plane
+from e2e.scrapers.gateway import (
+    KUBECONFIG_AUTH,
+    Gateway,
+    attributes,
+    expect,
+    scrapers_suite,
+)
+
+pytestmark = scrapers_suite(KUBERNETES)
 
 
-def create_config_maps(numbers: range) -> None:
-    items = [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"map-{number}"}} for number in numbers]
-    run("kubectl create --validate=false -f -", text=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+@pytest.fixture
+def api(testbed):
+    api = start_control_plane(testbed)
+    api.run("kubectl create deployment shop --image=shop --replicas=3")
+    return api
 
 
-def check_objects() -> None:
+def test_k8sobjects_watches_and_lists(testbed, api):
+    def create_config_maps(first, end):
+        api.create(*({"kind": "ConfigMap", "metadata": {"name": f"map-{number}"}} for number in range(first, end)))
+
+    def start_gateway(*objects):
+        receivers = {"k8sobjects": KUBECONFIG_AUTH | {"objects": objects}}
+        return Gateway(testbed, logs=receivers, environment=api.environment)
+
     maps = {"name": "configmaps", "namespaces": ["default"]}
-    create_config_maps(range(1))
-    watch = Gateway(12345, {}, {"k8sobjects": ACCESS | {"objects": [maps | {"mode": "watch"}]}})
+    create_config_maps(0, 1)
+    watch = start_gateway(maps | {"mode": "watch"})
     expect("the watch starts", lambda: "reading" in watch.health("k8sobjects.default"))
-    create_config_maps(range(1, 11))
+    create_config_maps(1, 11)
     expect("changes arrive", lambda: watch.records)
     for first in range(11, 251, 80):
-        create_config_maps(range(first, first + 40))
+        create_config_maps(first, first + 40)
         watch.kill()
-        create_config_maps(range(first + 40, first + 80))
-        watch.process = watch.start()
+        create_config_maps(first + 40, first + 80)
+        watch.start(wait=False)
     names = {f"map-{number}" for number in range(1, 251)}
     expect("three kills lose no change", lambda: {attributes(it)["event.name"] for it in watch.records} == names)
     reads = {(attributes(it)["event.name"], it["observedTimeUnixNano"]) for it in watch.records}
     assert len(reads) == len(names), "a change was committed twice"
     watch.kill()
 
-    pull = Gateway(12346, {}, {"k8sobjects": ACCESS | {"objects": [maps, {"name": "deployments"}, {"name": "typo"}]}})
+    pull = start_gateway(maps, {"name": "deployments"}, {"name": "typo"})
     expect("all pages and groups are listed", lambda: len(pull.records) == 252)
     expect("an unknown resource is reported", lambda: 'no resource "typo"' in pull.health("k8sobjects.default"))
-    pull.kill()
 
 
-def check_cluster() -> None:
-    receivers = {"k8s_cluster": ACCESS | {"k8s_leader_elector": "k8s_leader_elector"}}
-    extensions = {"k8s_leader_elector": ACCESS | {"lease_name": "test", "lease_namespace": "default"}}
-    leader = Gateway(12347, receivers, extensions=extensions)
+def test_k8s_cluster_reports_from_the_leader_only(testbed, api):
+    receivers = {"k8s_cluster": KUBECONFIG_AUTH | {"k8s_leader_elector": "k8s_leader_elector"}}
+    extensions = {"k8s_leader_elector": KUBECONFIG_AUTH | {"lease_name": "test", "lease_namespace": "default"}}
+    leader = Gateway(testbed, receivers, extensions=extensions, environment=api.environment)
     expect("every kind is listed", lambda: "succeeded" in leader.health("k8s_cluster.default"))
     expect("the deployment is reported", lambda: leader.value("k8s.deployment.desired", "shop") == 3)
-    standby = Gateway(12348, receivers, extensions=extensions)
-    run("kubectl scale deployment shop --replicas=5")
+    standby = Gateway(testbed, receivers, extensions=extensions, environment=api.environment)
+    api.run("kubectl scale deployment shop --replicas=5")
     expect("an update is reported", lambda: leader.value("k8s.deployment.desired", "shop") == 5)
-    run("kubectl delete deployment shop")
+    api.run("kubectl delete deployment shop")
     time.sleep(20)
     assert not standby.points, "the lease expired while its holder was running"
     leader.points.clear()
@@ -57,13 +72,3 @@ def check_cluster() -> None:
     leader.kill()
     expect("the standby takes over", lambda: standby.value("k8s.namespace.phase", "default") == 1)
     standby.check_kill("k8s.namespace.phase")
-
-
-if __name__ == "__main__":
-    os.environ["KUBECONFIG"] = os.path.abspath("kubeconfig")
-    os.environ["HOME"] = os.getcwd()
-    with PROCESSES:
-        start_control_plane()
-        run("kubectl create deployment shop --image=shop --replicas=3")
-        check_objects()
-        check_cluster()

@@ -1,16 +1,21 @@
-"""Checks the receivers for the host, nginx, Redis, PostgreSQL and Docker. Start it with `run`."""
+"""The receivers for the host, nginx, Redis, PostgreSQL and Docker report correct values and recover from failures.
+
+The servers listen on the receivers' default endpoints.
+"""
 
 import os
-import subprocess
-import urllib.request
 from pathlib import Path
 
-from engine import Engine
-from harness import Gateway, Json
-from install_chart import PROCESSES, expect, run, start
+from e2e.exporters_compare.databases import postgres_programs
+from e2e.harness import REPOSITORY, http, run
+from e2e.harness.docker_engine import Engine
+from e2e.scrapers.gateway import SERVERS, Gateway, expect, scrapers_suite
 
-CATALOGS = Path(__file__).resolve().parents[3] / "components/otelcol/receivers/catalog"
-AS_NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+pytestmark = scrapers_suite(SERVERS, "dockerd", "openssl", "postgresql")
+
+CATALOGS = REPOSITORY / "gateway/components/otelcol/receivers/catalog"
+UNPRIVILEGED = {"user": 65534, "group": 65534, "extra_groups": [], "cwd": "/run"}
+CERTIFICATE, KEY = "/run/tls.crt", "/run/tls.key"
 PASSWORD = "it's a secret"
 NGINX = """daemon off; master_process off; user root; pid /run/nginx.pid; events {}
 http { access_log off; server { listen 8080; location /status { stub_status; } location / { return 503; } } }"""
@@ -24,65 +29,70 @@ CREATE FUNCTION one() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'; SEL
 """
 
 
-def all_metrics(receiver: str) -> Json:
+def all_metrics(receiver):
     rows = (CATALOGS / f"{receiver}.txt").read_text().splitlines()[1:]
     return {row.split()[0]: {"enabled": True} for row in rows if not row.endswith("attribute")}
 
 
-def sql(text: str) -> str:
-    return run("psql -h /run -U postgres -v ON_ERROR_STOP=1 -At", text=text).strip()
+def psql(database="postgres"):
+    return [postgres_programs() / "psql", "-h", "/run", "-U", "postgres", "-v", "ON_ERROR_STOP=1", database]
 
 
-def start_redis() -> subprocess.Popen[bytes]:
-    return start([
-        "redis-server", "--requirepass", PASSWORD, "--unixsocket", "/run/redis.sock", "--tls-port", "6380",
-        "--tls-cert-file", "tls.crt", "--tls-key-file", "tls.key", "--tls-auth-clients", "no",
-    ])
+def sql(text, database="postgres", **options):
+    return run(*psql(database), input=text, **options)
 
 
-def start_servers() -> Engine:
-    run(f"{AS_NOBODY} openssl req -x509 -newkey rsa:2048 -nodes -keyout tls.key -out tls.crt -subj /CN=localhost"
-        " -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:false")
-    Path("nginx.conf").write_text(NGINX)
-    start(["nginx", "-e", "stderr", "-c", "/run/nginx.conf"])
-    run(f"{AS_NOBODY} initdb -D primary -U postgres --no-sync --auth-local=trust --auth-host=scram-sha-256")
-    start([
-        *AS_NOBODY.split(), "postgres", "-D", "primary", "-k", "/run", "--ssl=on", "--ssl_cert_file=/run/tls.crt",
-        "--ssl_key_file=/run/tls.key", "--track_functions=all", "--archive_mode=on", "--archive_command=true",
-    ])
-    expect(run("postgres --version").strip() + " is ready", lambda: sql("SELECT 1"))
+def start_postgres(testbed):
+    """Starts a primary, and a standby on port 5433."""
+    programs = postgres_programs()
+    initdb = "-D primary -U postgres --no-sync --auth-local=trust --auth-host=scram-sha-256"
+    run(programs / "initdb", *initdb.split(), **UNPRIVILEGED)
+    server = (programs / "postgres", "-k", "/run")
+    settings = ("--ssl=on", f"--ssl_cert_file={CERTIFICATE}", f"--ssl_key_file={KEY}", "--track_functions=all")
+    testbed.process(*server, "-D", "primary", *settings, "--archive_mode=on", "--archive_command=true", **UNPRIVILEGED)
+    expect("PostgreSQL is ready", lambda: sql("SELECT 1", check=False).returncode == 0)
     sql(SCHEMA)
-    run(f"{AS_NOBODY} pg_basebackup -h /run -U postgres -D standby -R -c fast")
-    start([*AS_NOBODY.split(), "postgres", "-D", "standby", "-k", "/run", "-p", "5433"])
-    with open("docker.log", "w") as log:
-        engine = Engine("/run", log)
-    PROCESSES.callback(engine.end)
+    run(programs / "pg_basebackup", "-h", "/run", "-U", "postgres", "-D", "standby", "-R", "-c", "fast", **UNPRIVILEGED)
+    testbed.process(*server, "-D", "standby", "-p", 5433, **UNPRIVILEGED)
+
+
+def start_servers(testbed):
+    """Returns Docker and Redis."""
+    request = f"openssl req -x509 -newkey rsa:2048 -nodes -keyout {KEY} -out {CERTIFICATE} -subj /CN=localhost"
+    extensions = ("-addext", "subjectAltName=DNS:localhost", "-addext", "basicConstraints=CA:false")
+    run(*request.split(), *extensions, **UNPRIVILEGED)
+    Path("/run/nginx.conf").write_text(NGINX)
+    testbed.process(SERVERS.path / "bin/nginx", "-e", "stderr", "-c", "/run/nginx.conf", ready=8080)
+    start_postgres(testbed)
+    engine = Engine(testbed, "/run")
     engine.run("/bin/sleep", ["600"], {"team": "blue"}, limits={"Memory": 64 << 20})
-    return engine
+    tls = ("--tls-port", 6380, "--tls-cert-file", CERTIFICATE, "--tls-key-file", KEY, "--tls-auth-clients", "no")
+    flags = ("--requirepass", PASSWORD, "--unixsocket", "/run/redis.sock", *tls)
+    return engine, testbed.process(SERVERS.path / "bin/redis-server", *flags, ready=6379)
 
 
-def write_nfs_host() -> str:
+def write_nfs_host(root):
     """Returns the root of a host with NFS counters. The real ones need kernel modules, which a test must not load."""
-    root = Path("nfs-host").resolve()
     counters = root / "proc/net/rpc"
     counters.mkdir(parents=True)
     (root / "proc/stat").write_text(Path("/proc/stat").read_text())
     common = "net 9 4 5 6\nproc3 2 0 7\nproc4 2 0 8\n"
     (counters / "nfs").write_text(common + "rpc 15 1 2\n")
-    (counters / "nfsd").write_text(common + "rpc 15 3 1 1 1\nrc 1 2 3\nfh 1 0 0 0 0\nio 10 20\nth 8 0\nproc4ops 4 0 0 0 11\n")
+    server = "rpc 15 3 1 1 1\nrc 1 2 3\nfh 1 0 0 0 0\nio 10 20\nth 8 0\nproc4ops 4 0 0 0 11\n"
+    (counters / "nfsd").write_text(common + server)
     return str(root)
 
 
-def start_gateway() -> Gateway:
+def start_gateway(testbed):
     redis = {"endpoint": "localhost:6379", "password": PASSWORD}
     postgres = {"username": "monitoring", "password": PASSWORD}
-    host: Json = {name: {} for name in ("disk", "filesystem", "load", "memory", "network", "paging", "processes")}
+    host = {name: {} for name in ("disk", "filesystem", "load", "memory", "network", "paging", "processes")}
     host |= {"cpu": {"metrics": all_metrics("hostmetrics")}, "system": {}, "process": {"include": {"names": ["nginx"]}}}
-    verified = {"ca_file": "tls.crt", "insecure_skip_verify": False}
-    return Gateway(12345, {
+    verified = {"ca_file": CERTIFICATE, "insecure_skip_verify": False}
+    return Gateway(testbed, {
         "docker_stats": {"metrics": all_metrics("docker_stats"), "container_labels_to_metric_labels": {"team": "team"}},
         "hostmetrics": {"scrapers": host},
-        "hostmetrics/nfs": {"root_path": write_nfs_host(), "scrapers": {"nfs": {}}},
+        "hostmetrics/nfs": {"root_path": write_nfs_host(testbed.directory / "nfs-host"), "scrapers": {"nfs": {}}},
         "httpcheck": {"targets": [{"endpoints": ["http://localhost:8080/", "http://localhost:1"]}]},
         "nginx": {"endpoint": "http://localhost:8080/status"},
         "postgresql": postgres | {"metrics": all_metrics("postgresql")},
@@ -97,16 +107,16 @@ def start_gateway() -> Gateway:
     })
 
 
-def check_values(gateway: Gateway) -> None:
-    def equals(expected: float, metric: str, *values: str) -> None:
+def check_values(gateway):
+    def equals(expected, metric, *values):
         expect(f"{metric} {list(values)} is {expected}", lambda: gateway.value(metric, *values) == expected)
 
     for _ in range(500):
-        urllib.request.urlopen("http://localhost:8080/status", timeout=10).close()
+        http("http://localhost:8080/status", timeout=10)
     expect("nginx counts requests", lambda: (gateway.value("nginx.requests") or 0) > 500)
     equals(1, "httpcheck.status", "503", "5xx")
     equals(1, "httpcheck.error", "http://localhost:1")
-    run("redis-cli -n 3 -a", PASSWORD, "mset", "a", "1", "b", "2")
+    run(SERVERS.path / "bin/redis-cli", "-n", 3, "-a", PASSWORD, "mset", "a", "1", "b", "2")
     equals(2, "redis.db.keys", "3")
     equals(1, "redis.cmd.calls", "mset")
     equals(42, "postgresql.operations", "shop", "public.orders", "ins")
@@ -128,20 +138,21 @@ def check_values(gateway: Gateway) -> None:
     expect(f"all {len(required)} metrics have values", lambda: required <= {point[0] for point in gateway.points})
 
 
-def check_restricted_postgres(gateway: Gateway) -> None:
-    start(["psql", "-h", "/run", "-U", "postgres", "shop", "-c", "BEGIN; TRUNCATE orders; SELECT pg_sleep(600)"])
+def check_restricted_postgres(testbed, gateway):
+    testbed.process(*psql("shop"), "-c", "BEGIN; TRUNCATE orders; SELECT pg_sleep(600)")
     expect("the lock is reported", lambda: gateway.value("postgresql.database.locks", "orders", "AccessExclusiveLock"))
     sql("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")
     expect("postgres is closed", lambda: "permission denied" in gateway.health("postgresql.default"))
-    run("psql -h /run -U postgres shop -c", "CREATE TABLE carts (id int PRIMARY KEY)")
+    sql("CREATE TABLE carts (id int PRIMARY KEY)", "shop")
     expect("other tables are still reported", lambda: gateway.value("postgresql.table.size", "public.carts") == 0)
     expect("other indexes are still reported", lambda: gateway.value("postgresql.index.size", "carts_pkey"))
 
 
-def main() -> None:
-    engine, redis, gateway = start_servers(), start_redis(), start_gateway()
+def test_service_receivers(testbed):
+    engine, redis = start_servers(testbed)
+    gateway = start_gateway(testbed)
 
-    def reports(receiver: str, text: str) -> None:
+    def reports(receiver, text):
         expect(f"{receiver} reports {text!r}", lambda: text in gateway.health(receiver))
 
     for database in ("redis", "postgresql"):
@@ -150,18 +161,14 @@ def main() -> None:
         reports(f"{database}.default_wrong", "password")
     reports("postgresql.default", 'database "closed"')
     check_values(gateway)
-    gateway.check_kill("container.pids.count", "httpcheck.status", "nginx.requests", "postgresql.operations", "redis.db.keys", "system.memory.limit")
+    services = ("httpcheck.status", "nginx.requests", "postgresql.operations", "redis.db.keys")
+    gateway.check_kill("container.pids.count", "system.memory.limit", *services)
     sql("DROP DATABASE closed")
     reports("postgresql.default", "succeeded")
-    check_restricted_postgres(gateway)
+    check_restricted_postgres(testbed, gateway)
     redis.kill()
     reports("redis.default", "refused")
-    start_redis()
+    redis.start()
     reports("redis.default", "succeeded")
     engine.stop()
     reports("docker_stats.default", "succeeded")
-
-
-if __name__ == "__main__":
-    with PROCESSES:
-        main()
