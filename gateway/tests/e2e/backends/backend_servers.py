@@ -82,10 +82,12 @@ class Backend(Process):
 
 
 class Prometheus(Backend):
+    tool = programs.PROMETHEUS_3
+
     def __init__(self, directory):
         port = free_port()
         command = [
-            programs.PROMETHEUS_3.path,
+            self.tool.path,
             "--config.file=/dev/null",
             f"--storage.tsdb.path={directory}/tsdb",
             f"--web.listen-address=127.0.0.1:{port}",
@@ -104,6 +106,7 @@ def count_in_range(backend, path, name, tenant):
 
 
 class Cortex(Backend):
+    tool = programs.CORTEX
     ready_path = "/ready"
     tenants = ("1", "2")
     write_path = "/api/v1/push"
@@ -114,7 +117,7 @@ class Cortex(Backend):
         self.limits.write_text("{}")
         (directory / "cortex.yaml").write_text(CORTEX.format(folder=directory, http=port, grpc=grpc))
         command = [
-            programs.CORTEX.path,
+            self.tool.path,
             f"-config.file={directory}/cortex.yaml",
             "-target=distributor,ingester,querier",
             f"-querier.store-gateway-addresses=127.0.0.1:{grpc}",
@@ -147,12 +150,13 @@ class Cortex(Backend):
 
 
 class VictoriaMetrics(Backend):
+    tool = programs.VICTORIA_METRICS
     otlp_path = "/opentelemetry"
 
     def __init__(self, directory):
         port = free_port()
         flags = [f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
-        super().__init__([programs.VICTORIA_METRICS.path, *flags], port, directory / "victoria-metrics.log")
+        super().__init__([self.tool.path, *flags], port, directory / "victoria-metrics.log")
 
     def count(self, name, tenant):
         http(f"{self.url}/internal/force_flush")
@@ -161,6 +165,7 @@ class VictoriaMetrics(Backend):
 
 
 class VictoriaLogs(Backend):
+    tool = programs.VICTORIA_LOGS
     tenants = ("1", "2")
     write_path = "/insert/loki/api/v1/push"
     otlp_path = "/insert/opentelemetry"
@@ -168,7 +173,7 @@ class VictoriaLogs(Backend):
     def __init__(self, directory):
         port = free_port()
         flags = [f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
-        super().__init__([programs.VICTORIA_LOGS.path, *flags], port, directory / "victoria-logs.log")
+        super().__init__([self.tool.path, *flags], port, directory / "victoria-logs.log")
 
     def count(self, name, tenant):
         rows = self.query("/select/logsql/query", tenant, {"query": f"{name} | uniq by (_msg)"})

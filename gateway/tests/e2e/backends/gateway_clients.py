@@ -1,14 +1,10 @@
 """A gateway with default settings, and its clients."""
 
 import collections
-import json
-import os
 import time
-import urllib.request
 
-from ports import free_ports
-from prometheus.tier import TIMEOUT, Server, get
-from wire import field, label, sample, snappy
+from e2e.harness import Node, http
+from e2e.harness.wire import field, label, sample, snappy
 
 DELTA = 1
 CUMULATIVE = 2
@@ -84,34 +80,25 @@ def build_resource(service):
     return {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]}
 
 
-class Gateway(Server):
+class Gateway(Node):
     """`sent` has the number of acknowledged items by name and tenant, and `requests` the requests by tenant."""
 
-    def __init__(self, directory, backend, proxy):
+    def __init__(self, testbed, backend, proxy):
         self.sent = collections.Counter()
         self.requests = collections.Counter()
-        admin, *ports = free_ports(4)
-        environment = dict(zip(("WRITE_PORT", "LOKI_PORT", "OTLP_PORT"), map(str, ports)))
-        environment["WRITE_URL"] = f"http://127.0.0.1:{proxy.port}{backend.write_path}"
-        environment["OTLP_URL"] = f"http://127.0.0.1:{proxy.port}{backend.otlp_path}"
-        (directory / "config.alloy").write_text(CONFIGURATION)
-        flags = [f"--storage.path={directory}/corten", f"--server.http.listen-addr=127.0.0.1:{admin}"]
-        command = [os.environ["CORTEN"], "run", f"{directory}/config.alloy", *flags]
-        super().__init__(command, admin, directory / "corten.log", environment)
+        urls = {"WRITE_URL": proxy.url + backend.write_path, "OTLP_URL": proxy.url + backend.otlp_path}
+        directory, ports = testbed.directory / "gateway", ("write", "loki", "otlp")
+        super().__init__(testbed.corten, directory, CONFIGURATION, ports=ports, environment=urls)
 
-    def post(self, port, path, body, tenant, headers):
-        url = f"http://127.0.0.1:{self.environment[port]}{path}"
-        request = urllib.request.Request(url, body, {**headers, "X-Scope-OrgID": tenant})
-        urllib.request.urlopen(request, timeout=TIMEOUT).close()
+    def post(self, port, path, tenant, headers=None, **body):
+        headers = {**(headers or {}), "X-Scope-OrgID": tenant}
+        http(f"http://127.0.0.1:{self.ports[port]}{path}", headers=headers, timeout=120, **body)
         self.requests[tenant] += 1
-
-    def post_json(self, port, path, body, tenant):
-        self.post(port, path, json.dumps(body).encode(), tenant, {"Content-Type": "application/json"})
 
     def write(self, name, count, at, tenant="1", extra_series=b"", **labels):
         headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
         body = snappy(encode_series(name, count, at, **labels) + extra_series)
-        self.post("WRITE_PORT", "/api/v1/metrics/write", body, tenant, headers)
+        self.post("write", "/api/v1/metrics/write", tenant, headers, data=body)
         self.sent[name, tenant] += count
 
     def export_sums(self, name, count, at, tenant="1", temporality=CUMULATIVE, service=None, pod="a"):
@@ -125,27 +112,26 @@ class Gateway(Server):
         ]
         metrics = [{"name": name, "sum": {"dataPoints": points, "aggregationTemporality": temporality}}]
         resource = {"resource": build_resource(service or name), "scopeMetrics": [{"metrics": metrics}]}
-        self.post_json("OTLP_PORT", "/v1/metrics", {"resourceMetrics": [resource]}, tenant)
+        self.post("otlp", "/v1/metrics", tenant, json={"resourceMetrics": [resource]})
         self.sent[name, tenant] += count
 
     def push_lines(self, name, count, at, tenant="1", padding=""):
         values = [[str(at * 10**6), f"{name} {at} {number} {padding}"] for number in range(count)]
-        self.post_json("LOKI_PORT", "/loki/api/v1/push", {"streams": [{"stream": {"job": "app"}, "values": values}]}, tenant)
+        self.post("loki", "/loki/api/v1/push", tenant, json={"streams": [{"stream": {"job": "app"}, "values": values}]})
         self.sent[name, tenant] += count
 
     def export_logs(self, name, count, at, tenant="1"):
         bodies = ({"stringValue": f"{name} {at} {number}"} for number in range(count))
         records = [{"timeUnixNano": str(at * 10**6), "body": body} for body in bodies]
         resource = {"resource": build_resource("app"), "scopeLogs": [{"logRecords": records}]}
-        self.post_json("OTLP_PORT", "/v1/logs", {"resourceLogs": [resource]}, tenant)
+        self.post("otlp", "/v1/logs", tenant, json={"resourceLogs": [resource]})
         self.sent[name, tenant] += count
 
     def queued_items(self):
-        return self.metric("corten_queue_items{")
+        return self.metric("corten_queue_items")
 
     def dead_letters(self):
-        return json.loads(get(self.port, "/api/v0/dead-letters"))
+        return self.request("/api/v0/dead-letters").json()
 
     def replay_dead_letters(self):
-        url = f"http://127.0.0.1:{self.port}/api/v0/dead-letters/replay?all=true"
-        urllib.request.urlopen(url, b"", TIMEOUT).close()
+        self.request("/api/v0/dead-letters/replay?all=true", method="POST", timeout=120)

@@ -1,10 +1,5 @@
 """nginx with an empty response, which shows what a TLS connection for each poll costs on this host."""
 
-import socket
-import subprocess
-
-from fleet_bed import FleetBed, wait_until
-
 CONFIGURATION = """
 daemon off;
 master_process off;
@@ -26,15 +21,6 @@ http {
 """
 
 
-def start_nginx(bed: FleetBed, port: int) -> int:
-    """Returns the process ID."""
-    (bed.directory / "nginx.conf").write_text(CONFIGURATION.replace("PORT", str(port)))
-    process = bed.enter_context(subprocess.Popen(["nginx", "-p", bed.directory, "-c", "nginx.conf"]))
-    bed.callback(process.kill)
-
-    def is_listening() -> bool:
-        with socket.create_connection(("127.0.0.1", port)):
-            return True
-
-    wait_until("nginx listens", is_listening)
-    return process.pid
+def start_nginx(testbed, port):
+    (testbed.directory / "nginx.conf").write_text(CONFIGURATION.replace("PORT", str(port)))
+    return testbed.process("nginx", "-p", testbed.directory, "-c", "nginx.conf", ready=port)
