@@ -4,7 +4,7 @@ import math
 from collections import defaultdict
 from itertools import pairwise
 
-from servers import Prometheus
+from e2e.aggregation.servers import Prometheus
 
 COUNTERS = '{__name__=~"app_requests_total|app_latency_.*|node_cpu_seconds_total"}'
 GAUGE_FUNCTIONS = ["sum", "min", "max", "avg", "count"]

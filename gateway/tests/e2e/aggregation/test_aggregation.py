@@ -1,34 +1,35 @@
-"""Compares prometheus.aggregate's output in one Prometheus server with the raw samples in another.
+"""prometheus.aggregate's output in one Prometheus server matches the raw samples in another.
 
-Usage: check.py PATH_OF_CORTEN [SCENARIO...]
+It does so through restarts, scaling, crashes, a lost quorum, a withdrawal, a full WAL and a backlog. The applications
+use the official Python clients.
 """
 
+import functools
 import math
 import random
 import signal
-import subprocess
-import sys
 import time
-import urllib.error
-from collections.abc import Callable
-from pathlib import Path
 
-import cramjam
-import wire
-from oracle import GAUGE_FUNCTIONS, check_totals, check_windows
-from servers import (
+import pytest
+import requests
+from cramjam import snappy
+
+from e2e.aggregation.oracle import GAUGE_FUNCTIONS, check_totals, check_windows
+from e2e.aggregation.servers import (
+    AggregatingNode,
     LoadBalancer,
-    Node,
     Prometheus,
-    Testbed,
-    call,
-    form_cluster,
-    free_port,
     remote_write,
-    wait_until,
+    render_config,
 )
-from workload import PODS, Deployment, run_otlp_job
+from e2e.aggregation.workload import PODS, Deployment, run_otlp_job
+from e2e.harness import Cluster, free_port, run, wait_until, wire
+from e2e.harness.programs import E2E
 
+pytestmark = [pytest.mark.suite("aggregation", part="cluster"), pytest.mark.needs("prometheus")]
+wait = functools.partial(wait_until, seconds=180, interval=0.25)
+
+SMALL_WAL = {"storage.budget": "16MiB"}
 # In seconds.
 SCRAPE_INTERVAL = 3
 INTERVAL = 5
@@ -61,26 +62,20 @@ def window_ends(start: float, end: float, interval: int = INTERVAL) -> range:
 class Pipeline:
     """Pods -> the raw Prometheus -> a load balancer -> Corten -> the aggregated Prometheus."""
 
-    def __init__(
-        self,
-        testbed: Testbed,
-        node_count: int = 1,
-        exporter_port: int | None = None,
-        prepare: Callable[[Node], None] = lambda _: None,
-    ) -> None:
+    def __init__(self, testbed, node_count=1, exporter_port=None, is_routing=True, **options):
+        """A receiver that routes sends its input to other nodes, and refuses it without quorum."""
         self.testbed = testbed
         self.aggregated = Prometheus(testbed, "aggregated")
-        url = self.aggregated.write_url
-        self.nodes = [Node(testbed, f"node-{number}", AGGREGATION, url) for number in range(node_count)]
+        config = render_config(AGGREGATION, self.aggregated.write_url, is_routing)
+        self.nodes = [AggregatingNode(testbed, f"node-{number}", config, **options) for number in range(node_count)]
         if node_count > 1:
-            form_cluster(testbed, self.nodes)
+            Cluster(self.nodes, testbed.directory / "key")
         for node in self.nodes[:3]:
-            prepare(node)
             node.start()
         self.balancer = LoadBalancer(testbed, self.nodes)
 
         self.deployment = Deployment()
-        address = f"127.0.0.1:{testbed.serve(self.deployment.scrape)}"
+        address = testbed.backend(self.deployment.scrape, keep_requests=False).address
         self.targets = [
             {"targets": [address], "labels": {"pod": str(pod), "__metrics_path__": f"/{pod}"}} for pod in range(PODS)
         ]
@@ -88,7 +83,7 @@ class Pipeline:
             self.targets.append({"targets": [f"127.0.0.1:{exporter_port}"]})
 
         self.raw = self.start_scraper("raw")
-        wait_until("all pods are aggregated", lambda: self.aggregated.value("app_depth:count") == PODS)
+        wait(lambda: self.aggregated.value("app_depth:count") == PODS, "all pods are aggregated")
         self.started = time.time()
         self.deployment.is_working = True
 
@@ -98,7 +93,7 @@ class Pipeline:
             "global": {"scrape_interval": f"{SCRAPE_INTERVAL}s", "external_labels": {"replica": replica}},
             "scrape_configs": [{"job_name": "app", "static_configs": self.targets}],
             "remote_write": [{
-                "url": f"http://127.0.0.1:{self.balancer.port}/{replica}",
+                "url": f"{self.balancer.url}/{replica}",
                 "write_relabel_configs": [keep],
                 # Shards split each histogram over several requests.
                 "queue_config": {"min_shards": 3, "max_shards": 3, "batch_send_deadline": "1s", "max_backoff": "200ms"},
@@ -114,7 +109,7 @@ class Pipeline:
             return sum(samples[-1][0] > stopped for _, samples in self.raw.samples("app_depth")) == PODS
 
         # On a busy host scrapes time out, and a pod's last increase appears much later.
-        wait_until("every pod is scraped again", has_final_values)
+        wait(has_final_values, "every pod is scraped again")
         end = time.time() + INTERVAL
         wait_for_outputs(self.aggregated, end)
         return window_ends(self.started, end)
@@ -125,22 +120,21 @@ def wait_for_outputs(aggregated: Prometheus, end: float) -> None:
         outputs = aggregated.samples('{job="app"}')
         return bool(outputs) and all(samples[-1][0] >= end for _, samples in outputs)
 
-    wait_until("the last window is stored", has_arrived)
+    wait(has_arrived, "the last window is stored")
 
 
-def pods(testbed: Testbed) -> None:
+@pytest.mark.needs("prometheus-node-exporter")
+def test_restarting_pods_and_replica_failover(testbed):
     """Restarting pods, retries, the node exporter, short OTLP jobs, and an HA pair with a failover."""
     port = free_port()
-    testbed.spawn("exporter", [
-        "prometheus-node-exporter", f"--web.listen-address=127.0.0.1:{port}",
-        "--collector.disable-defaults", "--collector.cpu",
-    ])
+    collectors = ["--collector.disable-defaults", "--collector.cpu"]
+    testbed.process("prometheus-node-exporter", f"--web.listen-address=127.0.0.1:{port}", *collectors, ready=port)
     pipeline = Pipeline(testbed, exporter_port=port)
     raw, aggregated = pipeline.raw, pipeline.aggregated
     pipeline.start_scraper("standby")
     jobs = range(1, 21)
     for number in jobs:
-        run_otlp_job(pipeline.nodes[0].otlp_port, number)
+        run_otlp_job(pipeline.nodes[0].ports["otlp"], number)
     time.sleep(30)
 
     # The replicas see different last values of a pod that restarts, so neither could be the oracle.
@@ -168,27 +162,27 @@ def pods(testbed: Testbed) -> None:
     assert pipeline.nodes[0].ledger("aggregated") > 0 == pipeline.nodes[0].ledger("dropped")
 
 
-def kills(testbed: Testbed) -> None:
+def test_kills_and_reloads(testbed):
     """50 kills and 50 reloads of one node."""
     pipeline = Pipeline(testbed)
     (node,) = pipeline.nodes
     generator = random.Random(1)
     for number in range(50):
         time.sleep(generator.uniform(0.3, 1.5))
-        node.configure(rule(f"unused_{number}", "counter") + AGGREGATION)
-        call(node.admin_port, "/-/reload", b"")
+        node.reload(render_config(rule(f"unused_{number}", "counter") + AGGREGATION, pipeline.aggregated.write_url))
         time.sleep(generator.uniform(0, 1))
         node.kill()
         node.start()
 
     check_windows(pipeline.raw, pipeline.aggregated, pipeline.finish())
-    assert node.metric('corten_ledger_items_total.*outcome="dropped"') == 0
-    assert node.metric('corten_ledger_items_total.*outcome="dead_lettered"') == 0
+    assert node.metric("corten_ledger_items_total", outcome="dropped") == 0
+    assert node.metric("corten_ledger_items_total", outcome="dead_lettered") == 0
     # After a kill, the exporter repeats the requests that were in flight.
-    assert pipeline.aggregated.rejected_requests() <= node.metric("corten_redelivered_items_total.*remote_write")
+    redelivered = node.component_metric("corten_redelivered_items_total", "remote_write")
+    assert pipeline.aggregated.rejected_requests() <= redelivered
 
 
-def scaling(testbed: Testbed) -> None:
+def test_rolling_restart_and_scaling(testbed):
     """A rolling restart of three nodes, then scaling to five and to two."""
     pipeline = Pipeline(testbed, node_count=5)
     old, new = pipeline.nodes[:3], pipeline.nodes[3:]
@@ -201,22 +195,22 @@ def scaling(testbed: Testbed) -> None:
     assert pipeline.aggregated.rejected_requests() == 0
 
 
-def crash(testbed: Testbed) -> None:
-    """An owner crashes and stays away. Its later return changes no total."""
+def test_owner_crash(testbed):
+    """An owner crashes and stays down. Its later return changes no total."""
     pipeline = Pipeline(testbed, node_count=3)
     raw, aggregated = pipeline.raw, pipeline.aggregated
     time.sleep(DELAY + 3 * INTERVAL)
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
 
-    # The crash takes up to a second of input in the node's outboxes along. The next sample of a counter
+    # The crash loses up to a second of input in the node's outboxes. The next sample of a counter
     # makes up for that unless its pod restarts, which is the documented limit.
     restart_probability, pipeline.deployment.restart_probability = pipeline.deployment.restart_probability, 0
     time.sleep(2 * SCRAPE_INTERVAL)
 
     # Each window releases all input, and without input the owner would have no dead letters.
     released = owner.ledger("aggregated")
-    wait_until("a window closes", lambda: owner.ledger("aggregated") > released)
-    wait_until("the owner holds input", lambda: owner.metric("corten_queue_items.*prometheus.aggregate") > 0)
+    wait(lambda: owner.ledger("aggregated") > released, "a window closes")
+    wait(lambda: owner.component_metric("corten_queue_items", "prometheus.aggregate") > 0, "the owner holds input")
     time.sleep(1)
     owner.kill()
     gap = (time.time() - INTERVAL - DELAY - OUTBOX_DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
@@ -237,11 +231,11 @@ def crash(testbed: Testbed) -> None:
     print(f"  {restarted} series restarted from zero, and the others are exact")
 
 
-def outage(testbed: Testbed) -> None:
+def test_outage_of_all_nodes(testbed):
     """All nodes crash, and later stop, for longer than the delay. They return one at a time."""
     pipeline = Pipeline(testbed, node_count=3)
     time.sleep(DELAY)
-    for end in (Node.kill, Node.stop):
+    for end in (AggregatingNode.kill, AggregatingNode.stop):
         for node in pipeline.nodes:
             end(node)
         for node, seconds in zip(pipeline.nodes, (DELAY + INTERVAL, DELAY, 0), strict=True):
@@ -254,24 +248,14 @@ def outage(testbed: Testbed) -> None:
     assert not any(node.ledger("dead_lettered") for node in pipeline.nodes)
 
 
-def disable_routing(node: Node) -> None:
-    """A receiver that routes sends its input to other nodes, and refuses it without quorum."""
-    node.configure(AGGREGATION, is_routing=False)
-
-
-def prepare_to_fill(node: Node) -> None:
-    disable_routing(node)
-    node.flags.append("--storage.budget=16MiB")
-
-
-def quorum(testbed: Testbed) -> None:
+def test_lost_quorum(testbed):
     """Two of three nodes crash. The third accepts input, and emits nothing until they return."""
-    pipeline = Pipeline(testbed, node_count=3, prepare=disable_routing)
+    pipeline = Pipeline(testbed, node_count=3, is_routing=False)
     *others, survivor = sorted(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
     time.sleep(DELAY)
     for node in others:
         node.kill()
-    wait_until("quorum is lost", lambda: survivor.metric("corten_cluster_no_quorum"))
+    wait(lambda: survivor.metric("corten_cluster_no_quorum"), "quorum is lost")
 
     lost_at = time.time()
     accepted = survivor.ledger("accepted")
@@ -285,32 +269,28 @@ def quorum(testbed: Testbed) -> None:
     assert check_totals(pipeline.raw, pipeline.aggregated) == 0
 
 
-def withdrawal(testbed: Testbed) -> None:
+@pytest.mark.needs("cc")
+def test_owner_withdrawal(testbed):
     """An owner withdraws, because the others cannot connect to it, and later returns."""
     library = testbed.directory / "faults.so"
-    source = Path(__file__).parents[1] / "prometheus/faults.c"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
-
-    def inject_faults(node: Node) -> None:
-        node.environment = [f"LD_PRELOAD={library}", f"FAULTS={testbed.directory}"]
-
-    pipeline = Pipeline(testbed, node_count=3, prepare=inject_faults)
+    run("cc", "-shared", "-fPIC", "-o", library, E2E / "prometheus/faults.c")
+    pipeline = Pipeline(testbed, node_count=3, environment={"LD_PRELOAD": library, "FAULTS": testbed.directory})
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
     time.sleep(DELAY)
-    fault = testbed.directory / f"port-{owner.peer_port}"
+    fault = testbed.directory / f"port-{owner.flags['cluster.peer-listen-addr'].split(':')[1]}"
     fault.touch()
-    wait_until("the owner has withdrawn", lambda: owner.metric("corten_cluster_withdrawn"))
+    wait(lambda: owner.metric("corten_cluster_withdrawn"), "the owner has withdrawn")
     wait_for_outputs(pipeline.aggregated, time.time())
     assert owner.metric("corten_aggregate_output_series") == 0
 
     fault.unlink()
-    wait_until("the owner has returned", lambda: owner.metric("corten_aggregate_output_series"))
+    wait(lambda: owner.metric("corten_aggregate_output_series"), "the owner has returned")
     pipeline.finish()
     assert check_totals(pipeline.raw, pipeline.aggregated) == 0
     assert owner.ledger("dead_lettered") == 0
 
 
-def fill_wal(node: Node, name: str) -> None:
+def fill_wal(node: AggregatingNode, name: str) -> None:
     """Sends incompressible series until even a small request is refused."""
     generator = random.Random(1)
     for size in (50_000, 1000, 10):
@@ -318,17 +298,17 @@ def fill_wal(node: Node, name: str) -> None:
             labels = wire.label("__name__", name) + wire.label("id", generator.randbytes(size).hex())
             series = wire.field(1, labels + wire.sample(1, int(time.time() * 1000)))
             try:
-                remote_write(node.write_port, bytes(cramjam.snappy.compress_raw(series)))
-            except urllib.error.HTTPError as error:
-                assert error.code in (429, 503), error
+                remote_write(node.write_url, snappy.compress_raw(series))
+            except requests.HTTPError as error:
+                assert error.response.status_code in (429, 503)
                 break
         else:
-            raise AssertionError("the WAL does not fill up")
+            pytest.fail("the WAL does not fill up")
 
 
-def full_wal(testbed: Testbed) -> None:
+def test_full_wal(testbed):
     """The backend hangs until the WAL is full, and the node crashes in that state."""
-    pipeline = Pipeline(testbed, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    pipeline = Pipeline(testbed, flags=SMALL_WAL)
     (node,) = pipeline.nodes
     time.sleep(DELAY)
     pipeline.aggregated.process.send_signal(signal.SIGSTOP)
@@ -343,14 +323,14 @@ def full_wal(testbed: Testbed) -> None:
     assert check_totals(pipeline.raw, pipeline.aggregated) == 0
 
 
-def full_owner(testbed: Testbed) -> None:
+def test_full_wal_of_an_owner(testbed):
     """An owner whose WAL is full withdraws, and its totals move to the other nodes."""
-    pipeline = Pipeline(testbed, node_count=3, prepare=prepare_to_fill)
+    pipeline = Pipeline(testbed, node_count=3, is_routing=False, flags=SMALL_WAL)
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
     pipeline.aggregated.process.send_signal(signal.SIGSTOP)
     fill_wal(owner, "unmatched")
-    wait_until("the owner has withdrawn", lambda: owner.metric("corten_cluster_withdrawn"))
-    wait_until("its totals have moved", lambda: owner.metric("corten_aggregate_output_series") == 0)
+    wait(lambda: owner.metric("corten_cluster_withdrawn"), "the owner has withdrawn")
+    wait(lambda: owner.metric("corten_aggregate_output_series") == 0, "its totals have moved")
     time.sleep(DELAY)
     pipeline.aggregated.process.send_signal(signal.SIGCONT)
 
@@ -359,20 +339,20 @@ def full_owner(testbed: Testbed) -> None:
     assert owner.ledger("dead_lettered") == 0
 
 
-def full_survivor(testbed: Testbed) -> None:
+def test_full_wal_without_quorum(testbed):
     """Input that waits for a majority fills its share of the WAL. Other series pass, and no input is lost."""
-    pipeline = Pipeline(testbed, node_count=3, prepare=prepare_to_fill)
+    pipeline = Pipeline(testbed, node_count=3, is_routing=False, flags=SMALL_WAL)
     survivor, *others = pipeline.nodes
     time.sleep(DELAY)
     for node in others:
         node.kill()
-    wait_until("quorum is lost", lambda: survivor.metric("corten_cluster_no_quorum"))
+    wait(lambda: survivor.metric("corten_cluster_no_quorum"), "quorum is lost")
     fill_wal(survivor, "matched_total")
 
     series = wire.field(1, wire.label("__name__", "unmatched") + wire.sample(1, int(time.time() * 1000)))
-    remote_write(survivor.write_port, bytes(cramjam.snappy.compress_raw(series)))
-    wait_until("the unmatched series is stored", lambda: pipeline.aggregated.value("unmatched"))
-    call(survivor.admin_port, "/-/ready")
+    remote_write(survivor.write_url, snappy.compress_raw(series))
+    wait(lambda: pipeline.aggregated.value("unmatched"), "the unmatched series is stored")
+    survivor.request("/-/ready")
 
     # After a shorter absence, the first two nodes would continue without waiting for the third.
     time.sleep(DELAY)
@@ -382,13 +362,12 @@ def full_survivor(testbed: Testbed) -> None:
     assert check_totals(pipeline.raw, pipeline.aggregated) == 0
 
 
-def backlog(testbed: Testbed) -> None:
+def test_backlog_of_an_edge_node(testbed):
     """An edge node delivers the last hour at once, with the default interval and delay."""
     raw = Prometheus(testbed, "raw")
     aggregated = Prometheus(testbed, "aggregated")
-    central = Node(testbed, "central", RULES, aggregated.write_url)
-    edge = Node(testbed, "edge", "", f"http://127.0.0.1:{central.write_port}/api/v1/metrics/write")
-    edge.start()
+    central = AggregatingNode(testbed, "central", render_config(RULES, aggregated.write_url))
+    edge = AggregatingNode(testbed, "edge", render_config("", central.write_url)).start()
 
     deployment = Deployment()
     deployment.is_working = True
@@ -401,29 +380,11 @@ def backlog(testbed: Testbed) -> None:
                 labels = {"__name__": sample.name, "job": "app", "pod": str(pod), **sample.labels}
                 encoded = b"".join(wire.label(*label) for label in sorted(labels.items()))
                 request += wire.field(1, encoded + wire.sample(sample.value, second * 1000 + pod))
-        compressed = bytes(cramjam.snappy.compress_raw(request))
-        remote_write(raw.port, compressed, "/api/v1/write")
-        remote_write(edge.write_port, compressed)
+        compressed = snappy.compress_raw(request)
+        remote_write(raw.write_url, compressed)
+        remote_write(edge.write_url, compressed)
 
     central.start()
     wait_for_outputs(aggregated, end)
     check_windows(raw, aggregated, window_ends(start, end + 1, 60))
     assert aggregated.rejected_requests() == 0
-
-
-def main() -> None:
-    scenarios = {
-        scenario.__name__: scenario
-        for scenario in (
-            pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, full_owner, full_survivor, backlog,
-        )
-    }
-    for name in sys.argv[2:] or scenarios:
-        print(f"{name}: {scenarios[name].__doc__}", flush=True)
-        with Testbed(sys.argv[1]) as testbed:
-            scenarios[name](testbed)
-    print("passed")
-
-
-if __name__ == "__main__":
-    main()

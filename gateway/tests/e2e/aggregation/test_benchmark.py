@@ -1,18 +1,22 @@
 """Compares the CPU and memory of prometheus.aggregate with plain forwarding, at the default interval and delay.
 
 The same requests go to three nodes in turn, so that other load on the host affects all of them alike.
+ARGS: --outputs SERIES, --scrapes COUNT.
 """
 
 import argparse
-import os
 import random
 import statistics
 import time
-from pathlib import Path
 
-import cramjam
-import wire
-from servers import Node, Testbed, remote_write, wait_until
+import psutil
+import pytest
+from cramjam import snappy
+
+from e2e.aggregation.servers import AggregatingNode, remote_write, render_config
+from e2e.harness import wait_until, wire
+
+pytestmark = [pytest.mark.suite("bench-aggregation", part="benchmarks"), pytest.mark.optimised, pytest.mark.timeout(0)]
 
 PODS = 100
 SERIES_PER_REQUEST = 2000
@@ -56,63 +60,46 @@ def prepare_requests(outputs: int) -> list[bytes]:
     return requests
 
 
-def send_scrape(nodes: list[Node], requests: list[bytes]) -> None:
+def send_scrape(nodes: list[AggregatingNode], requests: list[bytes]) -> None:
     started = time.time()
     for number, request in enumerate(requests):
         time.sleep(max(0, started + SCRAPE_INTERVAL * (number + 1) / len(requests) - time.time()))
         current = request.replace(wire.varint(PLACEHOLDER), wire.varint(int(time.time() * 1000)))
-        compressed = bytes(cramjam.snappy.compress_raw(current))
+        compressed = snappy.compress_raw(current)
         for node in nodes:
-            remote_write(node.write_port, compressed)
+            remote_write(node.write_url, compressed)
 
 
-def cpu_seconds(node: Node) -> float:
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def resident_bytes(node: Node) -> int:
-    return int(Path(f"/proc/{node.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten")
+def test_cpu_and_memory_of_aggregation(testbed, arguments):
+    parser = argparse.ArgumentParser()
     parser.add_argument("--outputs", type=int, default=10_000, help=f"output series, each with {PODS} inputs")
     parser.add_argument("--scrapes", type=int, default=8, help="measured scrapes; four make one interval")
-    arguments = parser.parse_args()
-    inputs = arguments.outputs * PODS
-    requests = prepare_requests(arguments.outputs)
+    options = parser.parse_args(arguments)
+    inputs = options.outputs * PODS
+    requests = prepare_requests(options.outputs)
 
-    with Testbed(arguments.corten) as testbed:
-        url = f"http://127.0.0.1:{testbed.serve(lambda *_: (200, b''))}/"
-        nodes = [Node(testbed, name, rules, url) for name, rules in PIPELINES.items()]
-        forwarding, aggregating, _ = nodes
-        for node in nodes:
-            node.start()
-        for _ in range(WARMUP_SCRAPES):
-            send_scrape(nodes, requests)
+    url = testbed.backend(keep_requests=False).url
+    nodes = [AggregatingNode(testbed, name, render_config(rules, url)).start() for name, rules in PIPELINES.items()]
+    forwarding, aggregating, _ = nodes
+    for _ in range(WARMUP_SCRAPES):
+        send_scrape(nodes, requests)
 
-        started = time.time()
-        cpu_before = {node: cpu_seconds(node) for node in nodes}
-        memory = []
-        for _ in range(arguments.scrapes):
-            send_scrape(nodes, requests)
-            memory.append({node: resident_bytes(node) for node in nodes})
-        cpu = {node: cpu_seconds(node) - cpu_before[node] for node in nodes}
+    started = time.time()
+    cpu_before = {node: node.cpu_seconds() for node in nodes}
+    memory = []
+    for _ in range(options.scrapes):
+        send_scrape(nodes, requests)
+        memory.append({node: psutil.Process(node.pid).memory_info().rss for node in nodes})
+    cpu = {node: node.cpu_seconds() - cpu_before[node] for node in nodes}
 
-        print(f"{inputs:,} input series, one sample every {(time.time() - started) / arguments.scrapes:.1f} s")
-        wait_until("all inputs are tracked", lambda: aggregating.metric("corten_aggregate_input_series") == inputs)
-        assert aggregating.ledger("aggregated") > 0 == aggregating.ledger("dropped")
+    print(f"\n{inputs:,} input series, one sample every {(time.time() - started) / options.scrapes:.1f} s")
+    wait_until(lambda: aggregating.metric("corten_aggregate_input_series") == inputs, "all inputs are tracked", 180)
+    assert aggregating.ledger("aggregated") > 0 == aggregating.ledger("dropped")
 
     print("| Pipeline | CPU per sample | Relative CPU | Resident memory | Extra bytes per input |\n|---|--:|--:|--:|--:|")
     resident = {node: statistics.median(sample[node] for sample in memory) for node in nodes}
     for node in nodes:
         print(
-            f"| {node.name} | {cpu[node] / inputs / arguments.scrapes * 1e9:.0f} ns | {cpu[node] / cpu[forwarding]:.2f} "
+            f"| {node.name} | {cpu[node] / inputs / options.scrapes * 1e9:.0f} ns | {cpu[node] / cpu[forwarding]:.2f} "
             f"| {resident[node] / 2**20:.0f} MiB | {(resident[node] - resident[forwarding]) / inputs:.0f} |"
         )
-
-
-if __name__ == "__main__":
-    main()

@@ -11,12 +11,12 @@ from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.metrics.view import ExponentialBucketHistogramAggregation, View
 from opentelemetry.sdk.resources import Resource
 
+from e2e.harness import Request, Response
+
 PODS = 100
 
 # Enough groups for every node of a cluster to own some.
 ROUTES = [f"/{number}" for number in range(12)]
-
-prometheus_client.disable_created_metrics()
 
 
 class Pod:
@@ -38,6 +38,7 @@ class Deployment:
     """Pods that do some work before each scrape, and sometimes restart."""
 
     def __init__(self) -> None:
+        prometheus_client.disable_created_metrics()
         self.generator = random.Random(1)
         self.lock = threading.Lock()
         self.is_working = False
@@ -53,9 +54,10 @@ class Deployment:
             self.pods[number].work(self.generator)
         return self.pods[number]
 
-    def scrape(self, path: str, _: bytes) -> tuple[int, bytes]:
+    def scrape(self, request: Request) -> Response:
         with self.lock:
-            return 200, prometheus_client.generate_latest(self.advance(int(path[1:])).registry)
+            page = prometheus_client.generate_latest(self.advance(int(request.path[1:])).registry)
+        return Response(200, page, {"Content-Type": "text/plain; version=0.0.4"})
 
 
 def run_otlp_job(port: int, number: int) -> None:

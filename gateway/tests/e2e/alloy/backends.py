@@ -1,14 +1,6 @@
 """Runs the real backends, each as one process on loopback with its own data directory."""
 
-import os
-import subprocess
-import time
-import urllib.error
-import urllib.request
-
-from ports import free_ports
-
-PATIENCE = 90  # seconds until a process is ready
+from e2e.harness import free_port
 
 CORTEX = """
 auth_enabled: true
@@ -75,76 +67,25 @@ storage:
 usage_report: {{reporting_enabled: false}}
 """
 
-# Its components connect to each other through the machine's address, so it listens there too.
+# Its components connect to each other through the host's address, so it listens there too.
 PYROSCOPE = """
 multitenancy_enabled: true
 server: {{http_listen_port: {http}, grpc_listen_port: {grpc}}}
 analytics: {{reporting_enabled: false}}
 """
 
-
-def free_port():
-    return free_ports(1)[0]
-
-
-class Process:
-    """A process that responds at an address once it is ready."""
-
-    def __init__(self, name, command, folder, ready):
-        os.makedirs(folder, exist_ok=True)
-        self.name, self.log, self.ready = name, f"{folder}/log", ready
-        with open(self.log, "a") as log:
-            self.running = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log)
-
-    def wait(self):
-        for _ in range(PATIENCE * 5):
-            if self.running.poll() is not None:
-                break
-            try:
-                with urllib.request.urlopen(self.ready, timeout=2):
-                    return
-            except OSError:
-                time.sleep(0.2)
-        with open(self.log) as log:
-            print("".join(log.readlines()[-30:]))
-        raise SystemExit(f"{self.name} does not get ready, see {self.log}")
-
-    def end(self):
-        self.running.terminate()
-        try:
-            self.running.wait(20)
-        except subprocess.TimeoutExpired:
-            self.running.kill()
-            self.running.wait()
+CONFIGS = {"cortex": CORTEX, "loki": LOKI, "tempo": TEMPO, "pyroscope": PYROSCOPE}
+# With this storage, profiles can be queried immediately.
+FLAGS = {"pyroscope": ["-architecture.storage=v1", "-write-path=ingester"]}
 
 
-class Backend(Process):
-    """A backend. `url` is the base of its write and query APIs."""
-
-    def __init__(self, name, configuration, arguments, programs, folder):
-        folder = f"{folder}/{name}"
-        os.makedirs(f"{folder}/rules", exist_ok=True)
-        self.ports = {port: free_port() for port in ("http", "grpc", "otlp_grpc", "otlp_http")}
-        with open(f"{folder}/config.yaml", "w") as file:
-            file.write(configuration.format(folder=folder, **self.ports))
-        self.url = f"http://127.0.0.1:{self.ports['http']}"
-        command = [f"{programs}/{name}", f"-config.file={folder}/config.yaml", *arguments]
-        super().__init__(name, command, folder, self.url + "/ready")
-
-
-def start(programs, folder, wanted, running):
-    """Starts the requested backends concurrently and adds them to `running`. Returns them by name once all are
-    ready.
-    """
-    known = {
-        "cortex": (CORTEX, []),
-        "loki": (LOKI, []),
-        "tempo": (TEMPO, []),
-        # With this storage, profiles can be queried immediately.
-        "pyroscope": (PYROSCOPE, ["-architecture.storage=v1", "-write-path=ingester"]),
-    }
-    backends = {name: Backend(name, *known[name], programs, folder) for name in wanted}
-    running += backends.values()
-    for backend in backends.values():
-        backend.wait()
-    return backends
+def start_real_backend(testbed, programs, name):
+    """Returns the base URLs of its own API and of its OTLP/HTTP receiver."""
+    directory = testbed.directory / name
+    (directory / "rules").mkdir(parents=True)
+    ports = {port: free_port() for port in ("http", "grpc", "otlp_grpc", "otlp_http")}
+    (directory / "config.yaml").write_text(CONFIGS[name].format(folder=directory, **ports))
+    url = f"http://127.0.0.1:{ports['http']}"
+    flags = [f"-config.file={directory}/config.yaml", *FLAGS.get(name, [])]
+    testbed.process(programs / name, *flags, cwd=directory, ready=f"{url}/ready", start_seconds=90)
+    return url, f"http://127.0.0.1:{ports['otlp_http']}"

@@ -3,10 +3,8 @@
 import json
 import socket
 import time
-import urllib.parse
-import urllib.request
 
-from metrics import post
+from e2e.harness import http
 
 NOW = int(time.time())
 
@@ -194,7 +192,7 @@ FILES = {
 
 KNOWN = {
     'job="syslog".*app_name="a"|app_name="a".*job="syslog"': "Alloy closes the connection of a sender at the first malformed message",
-    'job="truncate"': "Alloy cuts letters of several bytes in two",
+    'job="truncate"': "Alloy truncates within multibyte characters",
 }
 
 # Jobs whose entries get the time at which they are read.
@@ -268,7 +266,7 @@ NEWLINE = "\n"
 CONFIGURATION = SOURCES + "".join(
     f"""
 loki.source.file "{job}" {{
-	targets    = [{{__path__ = "@FOLDER@/{job}.log", job = "{job}"}}]
+	targets    = [{{__path__ = "@DIRECTORY@/{job}.log", job = "{job}"}}]
 	forward_to = [loki.process.{job}.receiver]
 }}
 
@@ -281,11 +279,10 @@ loki.process "{job}" {{
 )
 
 
-def prepare(folder):
+def prepare(directory):
     """Writes the input files."""
     for job, (_, lines) in FILES.items():
-        with open(f"{folder}/{job}.log", "w", newline="") as file:
-            file.write("".join(line + "\n" for line in lines))
+        (directory / f"{job}.log").write_bytes("".join(line + "\n" for line in lines).encode())
 
 
 def pushed():
@@ -335,8 +332,8 @@ def otlp():
 
 
 def feed(ports):
-    post(f"http://127.0.0.1:{ports['LOKI_PUSH']}/loki/api/v1/push", json.dumps(pushed()).encode(), Content_Type="application/json")
-    post(f"http://127.0.0.1:{ports['OTLP_LOGS']}/v1/logs", json.dumps(otlp()).encode(), Content_Type="application/json")
+    http(f"http://127.0.0.1:{ports['LOKI_PUSH']}/loki/api/v1/push", json=pushed())
+    http(f"http://127.0.0.1:{ports['OTLP_LOGS']}/v1/logs", json=otlp())
     messages = [
         f'<{pri}>1 {stamp(pri)} host-1 app {pri} ID{pri} [ex@1 k="v {pri}" e="a\\"b"] message {pri}' for pri in (13, 34, 165)
     ] + [f"<14>1 {stamp(99)} - - - - - bare", "not syslog at all", f"<14>1 {stamp(100)} h a - - - last"]
@@ -351,15 +348,9 @@ def read(loki, tenant):
     found = {}
     start, end = (NOW - 3600) * 1_000_000_000, int(time.time() + 60) * 1_000_000_000
     for selector in ('{cluster="compared"}', '{service_name=~".+"}'):
-        parameters = urllib.parse.urlencode(
-            {"query": selector, "limit": 5000, "start": start, "end": end, "direction": "forward"}
-        )
-        request = urllib.request.Request(
-            f"{loki}/loki/api/v1/query_range?{parameters}",
-            headers={"X-Scope-OrgID": tenant, "X-Loki-Response-Encoding-Flags": "categorize-labels"},
-        )
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            streams = json.load(answer)["data"]["result"]
+        query = {"query": selector, "limit": 5000, "start": start, "end": end, "direction": "forward"}
+        headers = {"X-Scope-OrgID": tenant, "X-Loki-Response-Encoding-Flags": "categorize-labels"}
+        streams = http(f"{loki}/loki/api/v1/query_range", params=query, headers=headers).json()["data"]["result"]
         lines = {}
         for stream in streams:
             labels = ", ".join(f'{name}="{value}"' for name, value in sorted(stream["stream"].items()))

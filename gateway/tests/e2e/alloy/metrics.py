@@ -1,15 +1,21 @@
 """Compares metrics in Cortex: scraped series, remote write and OTLP."""
 
 import collections
-import http.server
-import json
 import struct
 import threading
 import time
-import urllib.parse
-import urllib.request
 
-from wire import double, exemplar, field, histogram, label, sample, snappy, varint
+from e2e.harness import Response, http
+from e2e.harness.wire import (
+    double,
+    exemplar,
+    field,
+    histogram,
+    label,
+    sample,
+    snappy,
+    varint,
+)
 
 PAGES = 12
 INTERVAL = 1  # second
@@ -147,11 +153,11 @@ prometheus.remote_write "all" {
 
 
 KNOWN = {
-    "^metadata of ": "Alloy sends no descriptions of families",
-    "^visible .*broken_": "Alloy writes what stands before the fault of a malformed answer, though `up` is 0",
-    "^samples of .*scrape_.*broken": "Corten stops reading where an answer fails, so its counts end there",
+    "^metadata of ": "Alloy sends no metadata",
+    "^visible .*broken_": "Alloy writes the samples before a parse error, although `up` is 0",
+    "^samples of .*scrape_.*broken": "Corten stops reading a response at its first error, so its counts end there",
     '__name__="changes_total"': "Alloy drops deltas",
-    "^exemplars of .*shop/": "Alloy leaves out the filtered attributes of exemplars",
+    "^exemplars of .*shop/": "Alloy omits the filtered attributes of exemplars",
 }
 
 
@@ -276,7 +282,7 @@ def page_of_protobuf(number):
     )
 
 
-SHOWN = {
+PATHS = {
     "/types": lambda number: (200, TEXT, page_of_types(number)),
     "/openmetrics": lambda number: (200, OPEN, page_of_openmetrics(number)),
     "/protobuf": lambda number: (200, PROTOBUF, page_of_protobuf(number)),
@@ -291,39 +297,22 @@ SHOWN = {
 BASE = int(time.time()) * 1000 + 45_000
 
 
-class Targets(http.server.ThreadingHTTPServer):
+class Targets:
     """Serves the pages of each path in order, so that both scrapers see the same sequence whenever they scrape."""
 
-    daemon_threads = True
-
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), Page)
-        self.asked = collections.Counter()
+        self.scrapes = collections.Counter()
         self.lock = threading.Lock()
-        self.address = f"127.0.0.1:{self.server_address[1]}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
 
-    def done(self):
-        return all(self.asked[path] > PAGES for path in SHOWN)
+    def is_done(self):
+        return all(self.scrapes[path] > PAGES for path in PATHS)
 
-
-class Page(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_GET(self):
-        with self.server.lock:
-            number = self.server.asked[self.path]
-            self.server.asked[self.path] += 1
-        status, kind, body = SHOWN[self.path](number) if number < PAGES else (404, TEXT, "over")
-        body = body if isinstance(body, bytes) else body.encode()
-        self.send_response(status)
-        self.send_header("Content-Type", kind)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
+    def handle(self, request):
+        with self.lock:
+            number = self.scrapes[request.path]
+            self.scrapes[request.path] += 1
+        status, kind, body = PATHS[request.path](number) if number < PAGES else (404, TEXT, "over")
+        return Response(status, body, {"Content-Type": kind})
 
 
 def pushed():
@@ -404,27 +393,16 @@ def otlp():
     }
 
 
-def post(url, body, **headers):
-    request = urllib.request.Request(url, data=body, method="POST")
-    for name, value in headers.items():
-        request.add_header(name.replace("_", "-"), value)
-    with urllib.request.urlopen(request, timeout=20) as answer:
-        return answer.read()
-
-
 def feed(ports):
-    post(
-        f"http://127.0.0.1:{ports['REMOTE_WRITE']}/api/v1/metrics/write", snappy(pushed()),
-        Content_Type="application/x-protobuf", Content_Encoding="snappy", X_Prometheus_Remote_Write_Version="0.1.0",
-    )
-    post(f"http://127.0.0.1:{ports['OTLP_METRICS']}/v1/metrics", json.dumps(otlp()).encode(), Content_Type="application/json")
+    headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
+    headers["X-Prometheus-Remote-Write-Version"] = "0.1.0"
+    http(f"http://127.0.0.1:{ports['REMOTE_WRITE']}/api/v1/metrics/write", snappy(pushed()), headers=headers)
+    http(f"http://127.0.0.1:{ports['OTLP_METRICS']}/v1/metrics", json=otlp())
 
 
-def ask(cortex, tenant, path, **parameters):
-    url = f"{cortex}/prometheus/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
-    request = urllib.request.Request(url, headers={"X-Scope-OrgID": tenant})
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        return json.load(answer)["data"]
+def call_api(cortex, tenant, path, **parameters):
+    url = f"{cortex}/prometheus/api/v1/{path}"
+    return http(url, params=parameters, headers={"X-Scope-OrgID": tenant}).json()["data"]
 
 
 def text_of(labels):
@@ -441,7 +419,7 @@ def read(cortex, tenant):
     start, end = BASE / 1000 - 600, BASE / 1000 + 120
 
     def samples(selector):
-        for series in ask(cortex, tenant, "query", query=f"{selector}[15m]", time=end)["result"]:
+        for series in call_api(cortex, tenant, "query", query=f"{selector}[15m]", time=end)["result"]:
             yield series["metric"], [*series.get("values", []), *series.get("histograms", [])]
 
     scrapes = {
@@ -463,16 +441,16 @@ def read(cortex, tenant):
             }
             found[f"samples of {text_of(labels)}"] = shown
         for place, at in enumerate(times):
-            for series in ask(cortex, tenant, "query", query=selector, time=at + INTERVAL / 2)["result"]:
+            for series in call_api(cortex, tenant, "query", query=selector, time=at + INTERVAL / 2)["result"]:
                 found.setdefault(f"visible {text_of(series['metric'])}", []).append(place)
     for labels, values in samples('{job=~"pushed|shop/.*"}'):
         for at, value in values:
             # target_info is written with its arrival time.
             is_timed = labels["__name__"] != "target_info"
             found[text_of(labels) + (f" at {round(at * 1000) - BASE}" if is_timed else "")] = value
-    for series in ask(cortex, tenant, "query_exemplars", query='{cluster="compared"}', start=start, end=end):
+    for series in call_api(cortex, tenant, "query_exemplars", query='{cluster="compared"}', start=start, end=end):
         spotted = [(one["labels"], one["value"]) for one in series["exemplars"]]
         found[f"exemplars of {text_of(series['seriesLabels'])}"] = spotted
-    for name, entries in ask(cortex, tenant, "metadata").items():
+    for name, entries in call_api(cortex, tenant, "metadata").items():
         found[f"metadata of {name}"] = sorted(map(str, entries))
     return found

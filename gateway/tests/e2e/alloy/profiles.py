@@ -3,16 +3,11 @@
 import base64
 import collections
 import gzip
-import http.server
-import json
 import threading
 import time
-import urllib.error
-import urllib.parse
-import urllib.request
 
-from metrics import post
-from wire import field, varint
+from e2e.harness import Response, http
+from e2e.harness.wire import field, varint
 
 NOW = int(time.time())
 PAGES = 4
@@ -20,8 +15,8 @@ PAGES = 4
 CONFIGURATION = """
 pyroscope.scrape "all" {
 	targets = [
-		{__address__ = "@PROFILED@", service_name = "scraped", instance = "one", zone = "a", empty = ""},
-		{__address__ = "@PROFILED@", __profile_path_prefix__ = "/other", __name__ = "x", job = "named", instance = "two"},
+		{__address__ = "@TARGETS@", service_name = "scraped", instance = "one", zone = "a", empty = ""},
+		{__address__ = "@TARGETS@", __profile_path_prefix__ = "/other", __name__ = "x", job = "named", instance = "two"},
 	]
 	scrape_interval          = "4s"
 	delta_profiling_duration = "2s"
@@ -108,7 +103,7 @@ HEAP = [("alloc_objects", "count"), ("alloc_space", "bytes"), ("inuse_objects", 
 WAITS = [("contentions", "count"), ("delay", "nanoseconds")]
 
 
-def shown(path, place):
+def render_profile(path, place):
     """Returns the profile for the nth request to a path."""
     grown = place + 1
     kinds, values = {
@@ -125,53 +120,33 @@ def shown(path, place):
     return pprof(kinds, values, NOW - 60 + place + len(path) / 100)
 
 
-class Profiled(http.server.ThreadingHTTPServer):
+class Targets:
     """Serves profiles that grow by one step with each request, regardless of timing."""
 
-    daemon_threads = True
-
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), Page)
-        self.asked = collections.Counter()
+        self.scrapes = collections.Counter()
         self.lock = threading.Lock()
-        self.address = f"127.0.0.1:{self.server_address[1]}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
 
-    def done(self):
-        return self.asked and min(self.asked.values()) > PAGES
+    def is_done(self):
+        with self.lock:
+            return min(self.scrapes.values(), default=0) > PAGES
 
-
-class Page(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_GET(self):
-        path = urllib.parse.urlsplit(self.path).path
-        with self.server.lock:
-            place = self.server.asked[path]
-            self.server.asked[path] += 1
+    def handle(self, request):
+        with self.lock:
+            place = self.scrapes[request.path]
+            self.scrapes[request.path] += 1
         try:
-            status, body = 200, gzip.compress(shown(path, place))
+            status, body = 200, gzip.compress(render_profile(request.path, place))
         except KeyError:
             status, body = 404, b"no such profile"
         if place >= PAGES:
             status, body = 404, b"over"
-        self.send_response(status)
-        self.send_header("Content-Type", "application/octet-stream")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
+        return Response(status, body, {"Content-Type": "application/octet-stream"})
 
 
 KNOWN = {
-    "^memory:alloc_": "Alloy does not say of godeltaprof's profiles that they are differences, and Pyroscope takes the difference again",
+    "^memory:alloc_": "Alloy does not mark godeltaprof's profiles as deltas, so Pyroscope computes deltas of them",
 }
-
-
-def prepare(_):
-    pass
 
 
 def feed(ports):
@@ -185,35 +160,33 @@ def feed(ports):
         {"labels": labels(__name__="process_cpu", service_name="pushed", b="2", a="1"), "samples": [{"rawProfile": raw}]},
         {"labels": labels(__name__="process_cpu", service_name="two"), "samples": [{"rawProfile": raw}, {"rawProfile": raw}]},
     ]
-    post(f"{base}/push.v1.PusherService/Push", json.dumps({"series": series}).encode(), Content_Type="application/json")
-    query = urllib.parse.urlencode(
-        {"name": "ingested{region=eu,a.b=c}", "from": NOW - 40, "until": NOW - 30, "format": "folded",
-         "sampleRate": 100, "spyName": "test"}
-    )
-    post(f"{base}/ingest?{query}", b"main;work 5\nmain;other 7\n", Content_Type="binary/octet-stream")
+    http(f"{base}/push.v1.PusherService/Push", json={"series": series})
+    window = {"from": NOW - 40, "until": NOW - 30}
+    query = {"name": "ingested{region=eu,a.b=c}", **window, "format": "folded", "sampleRate": 100, "spyName": "test"}
+    folded = b"main;work 5\nmain;other 7\n"
+    http(f"{base}/ingest", folded, params=query, headers={"Content-Type": "binary/octet-stream"})
     boundary = "b0undary"
     parts = f'--{boundary}\r\nContent-Disposition: form-data; name="profile"; filename="p.pprof"\r\n\r\n'.encode()
     parts += pprof(CPU, [[1, 50], [2, 60]], NOW - 20) + f"\r\n--{boundary}--\r\n".encode()
-    query = urllib.parse.urlencode({"name": "parts{}", "from": NOW - 40, "until": NOW - 30, "spyName": "gospy"})
-    post(f"{base}/ingest?{query}", parts, Content_Type=f"multipart/form-data; boundary={boundary}")
+    query = {"name": "parts{}", **window, "spyName": "gospy"}
+    http(f"{base}/ingest", parts, params=query, headers={"Content-Type": f"multipart/form-data; boundary={boundary}"})
 
 
 def read(pyroscope, tenant):
     """Returns the labels of each series, and the value of each stack by series and profile type."""
     window = {"start": (NOW - 3600) * 1000, "end": int(time.time() + 60) * 1000}
 
-    def ask(method, **request):
+    def call_api(method, **request):
         url = f"{pyroscope}/querier.v1.QuerierService/{method}"
-        body = json.dumps({**window, **request}).encode()
-        return json.loads(post(url, body, Content_Type="application/json", X_Scope_OrgID=tenant))
+        return http(url, json=window | request, headers={"X-Scope-OrgID": tenant}).json()
 
     found = {}
-    for labels in ask("Series").get("labelsSet", []):
+    for labels in call_api("Series").get("labelsSet", []):
         pairs = {label["name"]: label["value"] for label in labels["labels"]}
         selector = "{" + ", ".join(f'{name}="{value}"' for name, value in sorted(pairs.items()) if not name.startswith("__")) + "}"
         kind = pairs["__profile_type__"]
         text = f"{kind} {selector} ({pairs.get('__name__')}, {pairs.get('__type__')})"
-        profile = ask("SelectMergeProfile", profile_typeID=kind, label_selector=selector)
+        profile = call_api("SelectMergeProfile", profile_typeID=kind, label_selector=selector)
         texts = profile.get("stringTable", [])
         functions = {one["id"]: texts[int(one["name"])] for one in profile.get("function", [])}
         places = {

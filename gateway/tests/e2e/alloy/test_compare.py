@@ -1,130 +1,91 @@
-"""Runs Alloy and Corten with the same configuration and input, and compares the data in the backends.
+"""Alloy and Corten store the same data in real backends, given the same configuration and input.
 
-Usage: compare.py CORTEN FOLDER [SIGNAL...]
-
-Both run at the same time, as separate tenants. FOLDER contains alloy and the backends of the selected signals:
-cortex, loki, tempo and pyroscope. Exits with 0 if all differences are known. Each signal's module lists its known
-differences.
+Both run at the same time, as separate tenants. Each signal's module lists its known differences.
+PROGRAMS=DIRECTORY contains alloy and the backends of the selected signals: cortex, loki, tempo and pyroscope.
 """
 
 import collections
+import importlib
 import os
 import re
-import sys
-import tempfile
 import time
+from pathlib import Path
 
-import logs
-import metrics
-import profiles
-import traces
-from backends import Process, free_port, start
+import pytest
 
-SIGNALS = {"metrics": (metrics, "cortex"), "logs": (logs, "loki"), "traces": (traces, "tempo"), "profiles": (profiles, "pyroscope")}
-SYSTEMS = ("alloy", "corten")
-PATIENCE = 90  # seconds for all data to arrive
-SILENCE = 10  # seconds without anything new, after which all has arrived
+from e2e.alloy.backends import start_real_backend
+from e2e.harness import free_port, wait_until
+
+pytestmark = [
+    pytest.mark.suite("compare"),
+    pytest.mark.manual("needs binaries of Alloy, Cortex, Loki, Tempo and Pyroscope"),
+    pytest.mark.optimised,
+]
+
+BACKENDS = {"metrics": "cortex", "logs": "loki", "traces": "tempo", "profiles": "pyroscope"}
+ARRIVAL_SECONDS = 90
+QUIET_SECONDS = 10
 
 
-class System:
+class Agent:
     """Alloy or Corten, with its own ports, targets and tenant."""
 
-    def __init__(self, name, program, folder, signals, backends):
-        self.name = name
-        self.targets = metrics.Targets()
-        self.profiled = profiles.Profiled()
-        self.ports = {}
-        places = {
-            "TENANT": name,
-            "FOLDER": folder,
-            "TARGETS": self.targets.address,
-            "PROFILED": self.profiled.address,
-            **{known.upper(): backend.url for known, backend in backends.items()},
-        }
-        if "tempo" in backends:
-            places["TEMPO_OTLP"] = f"http://127.0.0.1:{backends['tempo'].ports['otlp_http']}"
-
-        def fill(found):
-            place = found[1]
-            if place not in places:
-                self.ports[place] = places[place] = free_port()
-            return str(places[place])
-
-        text = "".join(SIGNALS[signal][0].CONFIGURATION for signal in signals)
-        home = f"{folder}/{name}"
-        os.makedirs(home)
-        with open(f"{home}/config.alloy", "w") as file:
-            file.write(re.sub(r"@(\w+)@", fill, text))
-        admin = f"127.0.0.1:{free_port()}"
-        arguments = [f"--server.http.listen-addr={admin}", f"--storage.path={home}/data", "--stability.level=experimental"]
-        self.process = Process(name, [program, "run", f"{home}/config.alloy", *arguments], home, f"http://{admin}/-/ready")
+    def __init__(self, testbed, name, binary, module, values):
+        self.targets = module.Targets() if hasattr(module, "Targets") else None
+        # Every other placeholder is a port.
+        self.values = collections.defaultdict(free_port, values, TENANT=name)
+        if self.targets:
+            self.values["TARGETS"] = testbed.backend(self.targets.handle).address
+        config = re.sub(r"@(\w+)@", lambda found: str(self.values[found[1]]), module.CONFIGURATION)
+        flags = {"stability.level": "experimental"}
+        self.node = testbed.node(config, name=name, binary=binary, flags=flags, start_seconds=90, start=False)
 
 
-def settle(read):
+def read_when_stable(module, url, tenant):
     """Queries until the result stops changing."""
-    last, since, limit = None, time.time(), time.time() + PATIENCE
-    while time.time() < limit and time.time() - since < SILENCE:
-        found = read()
-        if found != last:
-            last, since = found, time.time()
-        time.sleep(1)
+    last, since = None, time.monotonic()
+
+    def is_stable():
+        nonlocal last, since
+        if (found := module.read(url, tenant)) != last:
+            last, since = found, time.monotonic()
+        return time.monotonic() - since >= QUIET_SECONDS
+
+    wait_until(is_stable, f"the data of {tenant} stops changing", ARRIVAL_SECONDS + QUIET_SECONDS, interval=1)
     return last
 
 
-def report(signal, known, of_alloy, of_corten):
-    """Prints the unexpected differences. Returns whether there are none."""
+@pytest.mark.parametrize("signal", BACKENDS)
+def test_backend_stores_the_same_data_from_both(testbed, signal):
+    assert os.environ.get("PROGRAMS"), "set PROGRAMS to the directory with alloy, cortex, loki, tempo and pyroscope"
+    programs = Path(os.environ["PROGRAMS"]).resolve()
+    # A module's timestamps are relative to its import, which must not precede the build of Corten.
+    module = importlib.import_module(f"e2e.alloy.{signal}")
+    url, otlp_url = start_real_backend(testbed, programs, BACKENDS[signal])
+    if hasattr(module, "prepare"):
+        module.prepare(testbed.directory)
+
+    values = {"DIRECTORY": testbed.directory, BACKENDS[signal].upper(): url, "TEMPO_OTLP": otlp_url}
+    binaries = {"alloy": programs / "alloy", "corten": testbed.corten}
+    agents = [Agent(testbed, name, binary, module, values) for name, binary in binaries.items()]
+    for agent in agents:
+        agent.node.start(wait=False)
+    for agent in agents:
+        agent.node.wait_until_ready()
+        module.feed(agent.values)
+    targets = [agent.targets for agent in agents if agent.targets]
+    wait_until(lambda: all(one.is_done() for one in targets), "all pages are scraped", ARRIVAL_SECONDS)
+    of_alloy, of_corten = (read_when_stable(module, url, tenant) for tenant in binaries)
+
     different = [key for key in sorted(of_alloy.keys() | of_corten.keys()) if of_alloy.get(key) != of_corten.get(key)]
-    reasons = collections.Counter()
-    new = []
+    print(f"{len(of_alloy)} from Alloy, {len(of_corten)} from Corten, {len(different)} different")
+    reasons, unknown = collections.Counter(), []
     for key in different:
-        reason = next((reason for pattern, reason in known.items() if re.search(pattern, key)), None)
-        if reason:
+        if reason := next((reason for pattern, reason in module.KNOWN.items() if re.search(pattern, key)), None):
             reasons[reason] += 1
         else:
-            new.append(key)
-    print(f"== {signal}: {len(of_alloy)} from Alloy, {len(of_corten)} from Corten, {len(different)} different")
+            unknown.append(f"{key}\n    alloy   {of_alloy.get(key)}\n    corten  {of_corten.get(key)}")
     for reason, count in reasons.items():
-        print(f"{count} as known: {reason}")
-    for key in new:
-        print(f"{key}\n    alloy   {of_alloy.get(key)}\n    corten  {of_corten.get(key)}")
-    return bool(of_alloy) and not new
-
-
-def main():
-    corten, programs, *signals = sys.argv[1:]
-    signals = signals or list(SIGNALS)
-    folder = tempfile.mkdtemp(prefix="compare-")
-    running, same = [], True
-    try:
-        backends = start(programs, folder, [SIGNALS[signal][1] for signal in signals], running)
-        for signal in signals:
-            getattr(SIGNALS[signal][0], "prepare", lambda _: None)(folder)
-        systems = [
-            System(name, {"alloy": f"{programs}/alloy", "corten": corten}[name], folder, signals, backends) for name in SYSTEMS
-        ]
-        running += [system.process for system in systems]
-        for system in systems:
-            system.process.wait()
-            for signal in signals:
-                SIGNALS[signal][0].feed(system.ports)
-        limit = time.time() + PATIENCE
-        while time.time() < limit and not all(
-            ("metrics" not in signals or system.targets.done()) and ("profiles" not in signals or system.profiled.done())
-            for system in systems
-        ):
-            time.sleep(0.5)
-        for signal in signals:
-            module, backend = SIGNALS[signal]
-            url = backends[backend].url
-            found = [settle(lambda: module.read(url, system.name)) for system in systems]
-            same &= report(signal, module.KNOWN, *found)
-    finally:
-        for process in reversed(running):
-            process.end()
-        print(f"logs are in {folder}")
-    sys.exit(not same)
-
-
-if __name__ == "__main__":
-    os.environ["NO_PROXY"] = "127.0.0.1"
-    main()
+        print(f"{count} known: {reason}")
+    assert of_alloy, "the backend has no data from Alloy"
+    assert not unknown, "\n".join(unknown)

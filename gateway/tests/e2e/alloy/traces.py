@@ -2,10 +2,8 @@
 
 import json
 import time
-import urllib.error
-import urllib.request
 
-from metrics import post
+from e2e.harness import http
 
 BASE = int(time.time()) - 60
 TRACES = 40
@@ -134,10 +132,6 @@ otelcol.exporter.otlphttp "tempo" {
 KNOWN = {}
 
 
-def prepare(_):
-    pass
-
-
 def trace_id(number):
     return f"{number * 0x9E3779B97F4A7C15 % 2**64:016x}{number * 0xC2B2AE3D27D4EB4F % 2**64 or 1:016x}"
 
@@ -180,8 +174,7 @@ def trace(number):
 
 def feed(ports):
     for number in range(1, TRACES + 1):
-        body = json.dumps({"resourceSpans": [trace(number)]}).encode()
-        post(f"http://127.0.0.1:{ports['OTLP_TRACES']}/v1/traces", body, Content_Type="application/json")
+        http(f"http://127.0.0.1:{ports['OTLP_TRACES']}/v1/traces", json={"resourceSpans": [trace(number)]})
 
 
 def canonical(value):
@@ -197,17 +190,10 @@ def read(tempo, tenant):
     """Returns the sampled traces and their spans."""
     found = {}
     for number in range(1, TRACES + 1):
-        request = urllib.request.Request(
-            f"{tempo}/api/v2/traces/{trace_id(number)}?start={BASE - 600}&end={BASE + 600}",
-            headers={"X-Scope-OrgID": tenant, "Accept": "application/json"},
-        )
-        try:
-            with urllib.request.urlopen(request, timeout=30) as answer:
-                trace = json.load(answer).get("trace", {})
-        except urllib.error.HTTPError as error:
-            if error.code != 404:
-                raise
-            trace = {}
+        url = f"{tempo}/api/v2/traces/{trace_id(number)}?start={BASE - 600}&end={BASE + 600}"
+        response = http(url, headers={"X-Scope-OrgID": tenant, "Accept": "application/json"}, check=False)
+        assert response.ok or response.status_code == 404, response.text
+        trace = response.json().get("trace", {}) if response.ok else {}
         resources = trace.get("resourceSpans", trace.get("batches", []))
         found[f"trace {number}"] = "kept" if resources else "dropped"
         for resource in resources:

@@ -1,9 +1,9 @@
-"""The scenarios of endpoints.py. `@IN`, `@OUT` and `@SCRAPE` stand for addresses."""
+"""The scenarios of test_endpoints.py. `@IN`, `@OUT` and `@SCRAPE` stand for addresses."""
 
 import json
 from dataclasses import dataclass, field
 
-from telemetry import Json, pairs
+from e2e.collector.telemetry import Json, pairs
 
 OTLP_EXPORTER = {
     "otlp_http": {"endpoint": "http://@OUT", "encoding": "json", "compression": "none"}

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
-from scenarios import Scenario
-from telemetry import Json
+from e2e.collector.scenarios import Scenario
+from e2e.collector.telemetry import Json
 
 KINDS = ("gauge", "sum", "histogram", "exponentialHistogram", "summary")
 NUMBERS = {

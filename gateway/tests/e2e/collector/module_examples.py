@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from modules import CONTRIB, Component, KeyPath, Modules
-from telemetry import Json
+
+from e2e.collector.modules import CONTRIB, Component, KeyPath, Modules
+from e2e.collector.telemetry import Json
 
 # These name extensions. The Collector has none, and would notice that only when it starts.
 EXTENSION_KEYS = {"auth", "middlewares", "storage", "tail_storage"}

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from telemetry import Json
+
+from e2e.collector.telemetry import Json
 
 SECTIONS = ("receivers", "processors", "connectors", "exporters")
 CORE = "go.opentelemetry.io/collector"
@@ -65,6 +66,9 @@ class Modules:
             for name, version in re.findall(r"(?m)^\tdep\t(\S+)\t(\S+)", build)
             if name.startswith((CORE, CONTRIB))
         }
+        # The binary can outlive the module cache.
+        if missing := [str(it.relative_to(cache)) for it in self.directories.values() if not it.exists()]:
+            read_output("go", "mod", "download", *missing)
 
     def find_package(self, package: str) -> Path | None:
         owners = [

@@ -1,16 +1,19 @@
 """Builds a Collector file around one component, and validates it with both programs."""
 
+import contextlib
 import functools
-import os
 import re
-import subprocess
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
-from modules import Component
-from telemetry import Json
+
+from e2e.collector.modules import Component
+from e2e.collector.telemetry import Json
+from e2e.harness import Process, run, wait_until
+
+READY_MESSAGE = "Everything is ready"
 
 # The other end of each pipeline. The Collector that is compared has no `nop` components.
 PEERS: Json = {
@@ -47,15 +50,8 @@ def build_file(
 @functools.cache
 def validate(program: str, file: str, directory: Path) -> str | None:
     """Returns the error, if any. Examples have paths that are relative to their module's directory."""
-    result = subprocess.run(
-        [program, "validate", "--config=env:CONFIG"],
-        env={"CONFIG": file, "PATH": os.environ["PATH"]},
-        cwd=directory,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
+    command = [program, "validate", "--config=env:CONFIG"]
+    result = run(*command, environment={"CONFIG": file}, cwd=directory, timeout=120, check=False)
     return result.stdout + result.stderr if result.returncode else None
 
 
@@ -63,6 +59,7 @@ def validate(program: str, file: str, directory: Path) -> str | None:
 class Programs:
     corten: str
     collector: str
+    directory: Path
 
     def find_signals(self, component: Component, settings: Json) -> tuple[str, ...]:
         """Returns the signals for which the Collector accepts the settings."""
@@ -93,14 +90,16 @@ class Programs:
             "--set=service::telemetry::metrics::level=none",
         ]
         environment = {"CONFIG": build_file(component, settings, signals)}
-        with subprocess.Popen(
-            command, env=environment, stderr=subprocess.PIPE, text=True
-        ) as process:
-            has_started = any(
-                "Everything is ready" in line for line in process.stderr or ()
+        process = Process(command, self.directory / "start.log", environment=environment)
+        process.log.unlink(missing_ok=True)
+        with contextlib.closing(process.start()):
+            wait_until(
+                lambda: not process.is_running() or READY_MESSAGE in process.output(),
+                "the Collector starts or exits",
+                120,
+                interval=0.02,
             )
-            process.kill()
-        return not has_started
+        return READY_MESSAGE not in process.output()
 
     def find_corten_error(
         self, component: Component, settings: Json, signals: Iterable[str]

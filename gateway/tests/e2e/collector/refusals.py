@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from modules import Component
+from e2e.collector.modules import Component
 
 GUIDE = Path(__file__).resolve().parents[4] / "docs/migrate/collector.md"
 HEADING = "## Unsupported settings"

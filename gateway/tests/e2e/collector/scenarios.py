@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass, replace
 
-from telemetry import Json
+from e2e.collector.telemetry import Json
 
 ALL = ("logs", "traces", "metrics")
 CONNECTORS = ("spanmetrics", "servicegraph", "count", "signaltometrics", "exceptions")

@@ -1,24 +1,29 @@
-"""Checks that Corten accepts the examples and values in the Collector's modules that the Collector accepts.
+"""Corten accepts the examples and values in the Collector's modules that the Collector accepts.
 
-Usage: acceptance.py CORTEN COLLECTOR [COMPONENT...]
+The exceptions are the unsupported settings in the migration guide, and Corten must refuse each of those.
+ARGS selects components by name.
 """
 
 import copy
 import json
 import re
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from module_examples import EXTENSION_KEYS, list_blocks, list_examples
-from modules import Component, Modules, Setting
-from programs import Programs
-from refusals import GUIDE, Refusal, read_refusals
-from telemetry import Json
-from values import list_values
+import pytest
+
+from e2e.collector.module_examples import EXTENSION_KEYS, list_blocks, list_examples
+from e2e.collector.modules import Component, Modules, Setting
+from e2e.collector.programs import Programs
+from e2e.collector.refusals import GUIDE, Refusal, read_refusals
+from e2e.collector.telemetry import Json
+from e2e.collector.values import list_values
+from e2e.harness.programs import COLLECTOR
+
+pytestmark = [pytest.mark.suite("collector", part="protocols"), pytest.mark.needs(COLLECTOR), pytest.mark.timeout(3600)]
 
 # A value can need other settings, so it is tried in this many examples with and without its key.
 CONTEXTS_PER_VALUE = 3
@@ -114,7 +119,7 @@ class Comparison:
     used_refusals: set[Refusal] = field(default_factory=set)
     counts: Counter[str] = field(default_factory=Counter)
 
-    def judge(
+    def classify(
         self,
         component: Component,
         origin: str,
@@ -166,7 +171,7 @@ class Comparison:
             return "accepted"
         for settings in contexts:
             if signals := self.programs.find_signals(component, settings):
-                return self.judge(
+                return self.classify(
                     component, f"{'.'.join(setting.path)}: {value}", settings, signals
                 )
         return "not valid for the Collector"
@@ -177,7 +182,7 @@ class Comparison:
         for example in list_examples(modules, component):
             outcome = "not valid for the Collector"
             if signals := self.programs.find_signals(component, example.settings):
-                outcome = self.judge(
+                outcome = self.classify(
                     component, example.origin, example.settings, signals
                 )
             self.counts[f"examples {outcome}"] += 1
@@ -197,24 +202,17 @@ class Comparison:
                 ] += 1
 
 
-def main(corten: str, collector: str, *names: str) -> int:
-    modules = Modules(collector)
-    comparison = Comparison(Programs(corten, collector), list(read_refusals()))
+def test_accepts_what_the_collector_accepts(programs, arguments):
+    modules = Modules(programs.collector)
+    comparison = Comparison(programs, list(read_refusals()))
     for component in modules.list_components():
-        if not names or component.names[0] in names:
+        if not arguments or component.names[0] in arguments:
             comparison.check(modules, component)
 
     counts = comparison.counts
-    outdated = set() if names else set(comparison.refusals) - comparison.used_refusals
-    for refusal in outdated:
-        print(
-            f"FAILED: {GUIDE.name} lists {refusal}, but Corten refused no example or value for it"
-        )
     for outcome, count in sorted(counts.items()):
         print(f"{count:6} {outcome}")
     assert counts["examples accepted"], "no component has such a name"
-    return int(bool(counts["examples FAILED"] or counts["values FAILED"] or outdated))
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    assert counts["examples FAILED"] == counts["values FAILED"] == 0
+    outdated = set(comparison.refusals) - comparison.used_refusals
+    assert arguments or not outdated, f"{GUIDE.name} lists {outdated}, but Corten refused no example or value for it"

@@ -1,22 +1,26 @@
-"""Checks that a setting which a Collector file omits gets the value that `otelcol print-config` shows.
+"""A setting that a Collector file omits gets the value that `otelcol print-config` shows.
 
-Usage: defaults.py CORTEN COLLECTOR [COMPONENT...]
+ARGS selects components by name.
 """
 
 import functools
 import json
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from typing import Any
 
-from module_examples import list_blocks, list_examples
-from modules import Component, KeyPath, Modules
-from programs import Programs, build_file
-from telemetry import Json
+import pytest
 
-# Printed values that are Go's internal state, and that nobody writes in a file.
+from e2e.collector.module_examples import list_blocks, list_examples
+from e2e.collector.modules import Component, KeyPath, Modules
+from e2e.collector.programs import Programs, build_file
+from e2e.collector.telemetry import Json
+from e2e.harness import run
+from e2e.harness.programs import COLLECTOR
+
+pytestmark = [pytest.mark.suite("collector", part="protocols"), pytest.mark.needs(COLLECTOR)]
+
+# Printed values that are Go's internal state, and that do not appear in files.
 INTERNAL = {"id", "type", "initial_value"}
 
 # Parts that Corten does not have: a debug server, and the counts of profiles.
@@ -28,35 +32,17 @@ AMBIGUOUS = {"enabled", "log"}
 # Intended differences, by the component and the name of the argument.
 KNOWN = {
     ("exceptions", "name"): "the default dimensions are built in",
-    (
-        "host_metrics",
-        "collection_interval",
-    ): "the reference states the same default in its text",
+    ("host_metrics", "collection_interval"): "the reference states the same default in its text",
     ("prometheus", "global_config"): "the section is passed on as text",
-    (
-        "prometheus",
-        "metric_name_escaping_scheme",
-    ): "the same value follows from the validation scheme",
+    ("prometheus", "metric_name_escaping_scheme"): "the same value follows from the validation scheme",
     ("statsd", "socket_permissions"): "the same mode is written in octal",
     ("statsd", "max_size"): "0 stands for the same size",
-    (
-        "syslog",
-        "line_end_pattern",
-    ): "a pattern that never matches stands for one message per packet",
-    (
-        "otlp_grpc",
-        "max_elapsed_time",
-    ): "queued data is retried for as long as there is space",
-    (
-        "otlp_http",
-        "max_elapsed_time",
-    ): "queued data is retried for as long as there is space",
+    ("syslog", "line_end_pattern"): "a pattern that never matches stands for one message per packet",
+    ("otlp_grpc", "max_elapsed_time"): "queued data is retried for as long as there is space",
+    ("otlp_http", "max_elapsed_time"): "queued data is retried for as long as there is space",
     ("file_log", "fingerprint_size"): "Corten identifies files differently",
     ("otlp_http", "write_buffer_size"): "it does not affect the data",
-    (
-        "span_metrics",
-        "aggregation_temporality",
-    ): "the argument has shorter names for the same values",
+    ("span_metrics", "aggregation_temporality"): "the argument has shorter names for the same values",
     ("statsd", "observer_type"): "without a mapping, all types become gauges",
     ("statsd", "statsd_type"): "without a mapping, all types become gauges",
 }
@@ -73,13 +59,8 @@ UNITS = {
 
 
 @functools.cache
-def run(*command: str, stdin: str = "") -> str:
-    result = subprocess.run(
-        command, input=stdin, capture_output=True, text=True, check=False
-    )
-    if result.returncode:
-        raise RuntimeError(result.stderr)
-    return result.stdout
+def read_output(*command: str, stdin: str = "") -> str:
+    return run(*command, input=stdin).stdout
 
 
 def prune(settings: Any) -> Any:
@@ -143,7 +124,7 @@ def list_arguments(converted: str) -> set[tuple[str, str | float]]:
 def read_defaults(corten: str, converted: str) -> set[tuple[str, str | float]]:
     """Returns the defaults in the reference of the generated components."""
     pages = "".join(
-        run(corten, "docs", name) for name in re.findall(r'(?m)^([\w.]+) "', converted)
+        read_output(corten, "docs", name) for name in re.findall(r'(?m)^([\w.]+) "', converted)
     )
     return {
         (name, normalize(value))
@@ -175,12 +156,12 @@ def find_differences(
     def convert(source: Json) -> str:
         # `nop` adds no settings to a conversion.
         file = build_file(component, source, signals, "nop")
-        return run(
+        return read_output(
             corten, "convert", "--source-format=otelcol", "--bypass-errors", stdin=file
         )
 
     corten = programs.corten
-    output = run(
+    output = read_output(
         programs.collector,
         "print-config",
         "--mode=unredacted",
@@ -226,29 +207,21 @@ def find_differences(
             yield key, f"defaults to {ours} instead of {value}"
 
 
-def main(corten: str, collector: str, *names: str) -> int:
-    programs = Programs(corten, collector)
-    modules = Modules(collector)
-    failures = 0
+def test_omitted_settings_have_the_defaults_of_the_collector(programs, arguments):
+    modules = Modules(programs.collector)
+    unknown = []
     for component in modules.list_components():
-        if names and component.names[0] not in names:
+        if arguments and component.names[0] not in arguments:
             continue
-        print(component, flush=True)
+        print(component)
         differences = {
             difference
             for example in choose_examples(programs, modules, component)
             for difference in find_differences(programs, component, *example)
         }
         for key, difference in dict(sorted(differences)).items():
-            reason = KNOWN.get((component.names[0], key))
-            print(
-                f"  known: {key}: {reason}"
-                if reason
-                else f"  FAILED: {key} {difference}"
-            )
-            failures += reason is None
-    return int(failures > 0)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+            if reason := KNOWN.get((component.names[0], key)):
+                print(f"  known: {key}: {reason}")
+            else:
+                unknown.append(f"{component}: {key} {difference}")
+    assert not unknown, "\n".join(unknown)

@@ -1,22 +1,19 @@
-"""Compares the scraping receivers of Corten and the OpenTelemetry Collector.
+"""The scraping receivers of Corten and the OpenTelemetry Collector produce the same metrics for a page and a host."""
 
-Usage: PYTHONPATH=gateway/tests/e2e scrapers.py CORTEN COLLECTOR [SCENARIO...]
-"""
-
-import http.server
 import json
 import re
-import subprocess
-import sys
-import tempfile
-import threading
 from pathlib import Path
 
-from compare import PATIENCE, Handler, Sink, free
-from endpoints import wait_for
-from items import differences, items
-from telemetry import Json
+import pytest
 
+from e2e.collector.items import differences, items
+from e2e.collector.telemetry import Json
+from e2e.harness import Response, free_port, wait_until
+from e2e.harness.programs import COLLECTOR
+
+pytestmark = [pytest.mark.suite("collector", part="protocols"), pytest.mark.needs(COLLECTOR)]
+
+PAGE_HEADERS = {"Content-Type": "application/openmetrics-text; version=1.0.0"}
 PAGE = b"""# TYPE sent_bytes counter
 # UNIT sent_bytes bytes
 sent_bytes_total{cluster="own"} 5
@@ -62,15 +59,6 @@ IGNORED = re.compile(
 )
 
 
-class TargetHandler(Handler):
-    def do_GET(self) -> None:
-        self.send_response(200)
-        self.send_header("Content-Type", "application/openmetrics-text; version=1.0.0")
-        self.send_header("Content-Length", str(len(PAGE)))
-        self.end_headers()
-        self.wfile.write(PAGE)
-
-
 def create_host(root: Path) -> None:
     for name, content in (HOST_FILES | HOST_LINKS).items():
         path = root / name
@@ -107,54 +95,34 @@ def list_receivers(target: str, root: str) -> dict[str, Json]:
     }
 
 
-def scrape_once(command: list[str], name: str, settings: Json) -> dict[str, Json]:
+def scrape_once(testbed, command, name, settings):
     """Returns the points of the first request, by their metric and attributes."""
-    with tempfile.TemporaryDirectory() as directory, Sink() as sink:
-        threading.Thread(target=sink.serve_forever, args=(0.02,), daemon=True).start()
-        exporter = {"endpoint": f"http://127.0.0.1:{sink.server_port}", "encoding": "json", "compression": "none"}
-        pipelines = {"metrics": {"receivers": [name], "exporters": ["otlp_http"]}}
-        config = {
-            "receivers": {name: settings},
-            "exporters": {"otlp_http": exporter},
-            "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": pipelines},
-        }
+    sink = testbed.backend()
+    pipelines = {"metrics": {"receivers": [name], "exporters": ["otlp_http"]}}
+    config = {
+        "receivers": {name: settings},
+        "exporters": {"otlp_http": {"endpoint": sink.url, "encoding": "json", "compression": "none"}},
+        "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": pipelines},
+    }
+    process = testbed.process(*command, f"--config=yaml:{json.dumps(config)}")
+    wait_until(lambda: sink.requests, f"{process.name} exports metrics", 30)
+    process.stop(30)
 
-        log = Path(directory, "log")
-        with log.open("wb") as output:
-            arguments = [*command, f"--config=yaml:{json.dumps(config)}"]
-            process = subprocess.Popen(arguments, cwd=directory, stdout=output, stderr=output)
-        try:
-            assert wait_for(lambda: sink.bodies), log.read_text()
-        finally:
-            process.terminate()
-            process.wait(PATIENCE)
-            sink.shutdown()
-
-    points: dict[str, Json] = {}
-    for point in items(json.loads(sink.bodies[0])):
+    points = {}
+    for point in items(json.loads(sink.requests[0].body)):
         identity = sorted(pair for pair in point.items() if re.match(r"(scope.)?attributes|metric.name", pair[0]))
         points.setdefault(str(identity), point)
     return points
 
 
-def main(corten: str, collector: str, *names: str) -> int:
-    failures = 0
-    with tempfile.TemporaryDirectory() as root, http.server.ThreadingHTTPServer(("127.0.0.1", 0), TargetHandler) as target:
-        threading.Thread(target=target.serve_forever, daemon=True).start()
-        create_host(Path(root))
-        receivers = list_receivers(f"127.0.0.1:{target.server_port}", root)
+@pytest.mark.parametrize("name", list_receivers("", ""))
+def test_metrics_match_the_collector(testbed, name):
+    root = testbed.directory / "host"
+    create_host(root)
+    target = testbed.backend(lambda _: Response(200, PAGE, PAGE_HEADERS))
+    settings = list_receivers(target.address, str(root))[name]
 
-        for name in names or receivers:
-            admin = f"--server.http.listen-addr=127.0.0.1:{free()}"
-            ours = scrape_once([str(Path(corten).resolve()), admin], name, receivers[name])
-            theirs = scrape_once([str(Path(collector).resolve())], name, receivers[name])
-            print(f"{name}: {len(ours)} and {len(theirs)} points", flush=True)
-            for field, examples in differences(ours, theirs).items():
-                if not IGNORED.search(field):
-                    failures += 1
-                    print(f"  {field}: {next(iter(examples.values()))[:700]}")
-    return int(failures > 0)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    ours = scrape_once(testbed, [testbed.corten, f"--server.http.listen-addr=127.0.0.1:{free_port()}"], name, settings)
+    theirs = scrape_once(testbed, [COLLECTOR.path], name, settings)
+    found = {field: next(iter(examples.values()))[:700] for field, examples in differences(ours, theirs).items()}
+    assert {field: example for field, example in found.items() if not IGNORED.search(field)} == {}

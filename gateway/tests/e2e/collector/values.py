@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from modules import Component, Setting
+from e2e.collector.modules import Component, Setting
 
 SAMPLES: dict[str, list[Any]] = {
     "boolean": [True, False],

@@ -8,7 +8,7 @@ import struct
 import time
 import uuid
 
-from wire import double, field, varint
+from e2e.harness.wire import double, field, varint
 
 SERVICES = ["checkout", "cart", "catalog", "payment", "shipping", "search", "web", "auth", "tax", "email", "ads", "stock"]
 ROUTES = ["/api/v1/orders", "/api/v1/carts", "/api/v1/products", "/api/v1/payments", "/api/v1/users", "/api/v2/search"]

@@ -1,84 +1,60 @@
-"""Checks that a new node behind HAProxy in TCP mode gets its share of the OpenTelemetry SDK's requests in two minutes.
+"""Within two minutes, a new node behind HAProxy in TCP mode gets its share of the SDK's gRPC and HTTP clients."""
 
-Usage: rebalance.py PATH_OF_CORTEN
-"""
-
-import contextlib
-import os
-import subprocess
-import sys
-import tempfile
 import time
-from pathlib import Path
 
-from measure import call, total, wait
-from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import (
-    OTLPSpanExporter as GrpcExporter,
-)
-from opentelemetry.exporter.otlp.proto.http.trace_exporter import (
-    OTLPSpanExporter as HttpExporter,
-)
+import pytest
+from opentelemetry.exporter.otlp.proto.grpc import trace_exporter as grpc_exporter
+from opentelemetry.exporter.otlp.proto.http import trace_exporter as http_exporter
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 
-PORTS = {"grpc": 4310, "http": 4320}
-NODES = [1, 2, 3]
+pytestmark = [
+    pytest.mark.suite("rebalance", part="edge"),
+    pytest.mark.needs("haproxy"),
+    pytest.mark.optimised,
+    pytest.mark.namespaces("net"),
+]
+
+BALANCER_PORTS = {"grpc": 4310, "http": 4320}
 CLIENTS = 9
-PROCESSES = contextlib.ExitStack()
+CONFIG = 'logging { level = "error" }\notelcol.exporter.debug "out" { }\n' + "".join(
+    f"""otelcol.receiver.otlp "{protocol}" {{
+        {protocol} {{ endpoint = "127.0.0.1:" + sys.env("{protocol.upper()}_PORT") }}
+        output {{ traces = [otelcol.exporter.debug.out.input] }}
+    }}\n"""
+    for protocol in BALANCER_PORTS
+)
 
 
-def start(*command: str) -> None:
-    PROCESSES.callback(PROCESSES.enter_context(subprocess.Popen(command)).kill)
-
-
-def admin_port(node: int) -> int:
-    return 12345 + 10 * node
-
-
-def start_node(corten: str, node: int) -> None:
-    config = 'logging { level = "error" }\notelcol.exporter.debug "out" { }\n'
-    for protocol, port in PORTS.items():
-        config += f"""otelcol.receiver.otlp "{protocol}" {{
-            {protocol} {{ endpoint = "127.0.0.1:{port + node}" }}
-            output {{ traces = [otelcol.exporter.debug.out.input] }}
-        }}\n"""
-    Path(f"{node}.alloy").write_text(config)
-    address = f"127.0.0.1:{admin_port(node)}"
-    start(
-        corten, "run", f"{node}.alloy", f"--storage.path={node}", f"--server.http.listen-addr={address}",
-        "--cluster.enabled", "--cluster.key-file=key", f"--cluster.node-name=node-{node}",
-        f"--cluster.advertise-address={address}", f"--cluster.join-addresses=127.0.0.1:{admin_port(1)}",
-    )
-    wait(f"node {node} to start", lambda: call(admin_port(node), "/-/ready"), 60)
-
-
-def start_balancer() -> None:
+def start_balancer(testbed, cluster):
     lines = ["global", "maxconn 100", "defaults", "mode tcp", "balance roundrobin", "option redispatch 1"]
     lines += ["timeout connect 5s", "timeout client 1h", "timeout server 1h", "option httpchk GET /-/ready"]
-    for protocol, port in PORTS.items():
+    for protocol, port in BALANCER_PORTS.items():
         lines += [f"listen {protocol}", f"bind :{port}"]
-        lines += [f"server {node} 127.0.0.1:{port + node} check port {PORTS['http'] + node}" for node in NODES]
-    Path("haproxy.cfg").write_text("\n".join(lines) + "\n")
-    start("haproxy", "-q", "-f", "haproxy.cfg")
-    wait("HAProxy to start", lambda: call(PORTS["http"], "/-/ready"), 60)
+        for node in cluster:
+            lines.append(f"server {node.name} 127.0.0.1:{node.ports[protocol]} check port {node.ports['http']}")
+    (testbed.directory / "haproxy.cfg").write_text("\n".join(lines) + "\n")
+    testbed.process("haproxy", "-q", "-f", "haproxy.cfg", ready=f"http://127.0.0.1:{BALANCER_PORTS['http']}/-/ready")
 
 
-def accepted(protocol: str) -> list[int]:
-    labels = {"component": f"otelcol.receiver.otlp.{protocol}", "outcome": "accepted"}
-    return [total(admin_port(node), "corten_ledger_items_total", **labels) for node in NODES]
+def accepted(source, protocol):
+    return source.metric("corten_ledger_items_total", component=f"otelcol.receiver.otlp.{protocol}", outcome="accepted")
 
 
-def clients() -> TracerProvider:
+def create_clients():
     provider = TracerProvider(shutdown_on_exit=False)
     for client in range(CLIENTS):
         # gRPC channels to one address would share a connection.
         host = f"http://127.0.0.{client + 1}"
-        for exporter in (GrpcExporter(f"{host}:{PORTS['grpc']}"), HttpExporter(f"{host}:{PORTS['http']}/v1/traces")):
+        for exporter in (
+            grpc_exporter.OTLPSpanExporter(f"{host}:{BALANCER_PORTS['grpc']}"),
+            http_exporter.OTLPSpanExporter(f"{host}:{BALANCER_PORTS['http']}/v1/traces"),
+        ):
             provider.add_span_processor(SimpleSpanProcessor(exporter))
     return provider
 
 
-def send(provider: TracerProvider, seconds: float) -> int:
+def send(provider, seconds):
     """Sends a span per second from each client, and returns the number of spans per protocol."""
     end, spans = time.monotonic() + seconds, 0
     while time.monotonic() < end:
@@ -88,33 +64,22 @@ def send(provider: TracerProvider, seconds: float) -> int:
     return spans
 
 
-def main() -> None:
-    if sys.argv[-1] != "--in-namespace":
-        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, "-B", *sys.argv, "--in-namespace"])
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    corten, missed = os.path.abspath(sys.argv[1]), False
-    os.environ["no_proxy"] = "127.0.0.0/8"
-    with tempfile.TemporaryDirectory() as work, PROCESSES:
-        os.chdir(work)
-        Path("key").write_bytes(subprocess.check_output([corten, "cluster", "key"]))
-        for node in NODES[:-1]:
-            start_node(corten, node)
-        start_balancer()
-        provider = clients()
-        sent = send(provider, 1)
-        start_node(corten, NODES[-1])
-        sent += send(provider, 110)
-        before = {protocol: accepted(protocol)[-1] for protocol in PORTS}
-        last = send(provider, 10)
-        for protocol in PORTS:
-            spans = accepted(protocol)
-            share = (spans[-1] - before[protocol]) / last
-            is_met = abs(share - 1 / len(NODES)) < 0.1 and sum(spans) == sent + last
-            text = f"the third node gets {share:.0%} after 110 s, {sum(spans)} of {sent + last} spans accepted"
-            print(f"{'met' if is_met else 'MISSED':7}{protocol}: {text}")
-            missed |= not is_met
-    sys.exit(missed)
+def test_new_node_gets_its_share_of_clients(testbed, monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.0/8")
+    cluster = testbed.cluster(CONFIG, ports=BALANCER_PORTS, start=False)
+    *old_nodes, new_node = cluster
+    for node in old_nodes:
+        node.start()
+    start_balancer(testbed, cluster)
+    provider = create_clients()
+    sent = send(provider, 1)
+    new_node.start()
+    sent += send(provider, 110)
+    before = {protocol: accepted(new_node, protocol) for protocol in BALANCER_PORTS}
+    last = send(provider, 10)
 
-
-if __name__ == "__main__":
-    main()
+    for protocol in BALANCER_PORTS:
+        share = (accepted(new_node, protocol) - before[protocol]) / last
+        print(f"{protocol}: the third node gets {share:.0%} after 110 s")
+        assert abs(share - 1 / 3) < 0.1
+        assert sum(accepted(node, protocol) for node in cluster) == sent + last

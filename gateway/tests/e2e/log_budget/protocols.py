@@ -1,10 +1,11 @@
 """Encodes and decodes the log requests of Loki and OTLP."""
 
-import http.client
 import struct
 from collections.abc import Iterator
 
-import wire
+from cramjam import snappy
+
+from e2e.harness import http, wire
 
 PATHS = {"loki": "/loki/api/v1/push", "otlp": "/v1/logs"}
 
@@ -52,14 +53,10 @@ def find_fields(message: bytes, *path: int) -> Iterator[bytes]:
 def decode_lines(path: str, body: bytes) -> list[str]:
     """The lines of a Loki request, or of an uncompressed OTLP request."""
     is_loki = path.endswith(PATHS["loki"])
-    lines = find_fields(wire.unsnap(body), 1, 2, 2) if is_loki else find_fields(body, 1, 2, 2, 5, 1)
+    lines = find_fields(bytes(snappy.decompress_raw(body)), 1, 2, 2) if is_loki else find_fields(body, 1, 2, 2, 5, 1)
     return [line.decode() for line in lines]
 
 
 def post(port: int, path: str, body: bytes, headers: dict[str, str]) -> int:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-    try:
-        connection.request("POST", path, body, {"Content-Type": "application/x-protobuf", **headers})
-        return connection.getresponse().status
-    finally:
-        connection.close()
+    headers = {"Content-Type": "application/x-protobuf", **headers}
+    return http(f"http://127.0.0.1:{port}{path}", body, headers=headers, check=False).status_code

@@ -1,28 +1,29 @@
-"""Measures the CPU time per line of a pipeline with a log budget, beside one with a stage or processor that changes nothing.
+"""Measures the CPU time per line under a log budget and in a flood, and with a stage or processor that changes nothing.
 
-Each figure is the median of alternating runs, and covers the whole process.
+Each figure is the median of alternating runs, and covers the whole process. ARGS: --rounds COUNT, --seconds SECONDS.
 """
 
 import argparse
-import contextlib
 import itertools
-import os
 import random
+import shutil
 import statistics
-import tempfile
 import time
-from collections.abc import Callable
-from pathlib import Path
 
-from pipelines import render_budgets, render_pipelines
-from protocols import PATHS, encode_request, post
-from servers import CortenNode, serve, wait_until_quiet
-from styles import KINDS, STYLES, render_line
+import pytest
+
+from e2e.log_budget.pipelines import render_budgets, render_pipelines
+from e2e.log_budget.protocols import PATHS, encode_request, post
+from e2e.log_budget.servers import NODE_OPTIONS, precise_cpu_seconds, wait_until_quiet
+from e2e.log_budget.styles import KINDS, STYLES, render_line
+
+pytestmark = [pytest.mark.suite("bench-log-budget", part="benchmarks"), pytest.mark.optimised, pytest.mark.timeout(0)]
 
 LINES_PER_REQUEST = 500
 DELETE_NOTHING = 'action {\nkey = "absent"\naction = "delete"\n}'
-CONFIGS: dict[str, Callable[[str], str]] = {
-    "other": lambda url: render_pipelines(url, 'stage.label_drop { values = ["absent"] }', "otelcol.processor.attributes", DELETE_NOTHING),
+DROP_NOTHING = 'stage.label_drop { values = ["absent"] }'
+CONFIGS = {
+    "other": lambda url: render_pipelines(url, DROP_NOTHING, "otelcol.processor.attributes", DELETE_NOTHING),
     "under": lambda url: render_budgets(url, 1 << 40),
     "flood": lambda url: render_budgets(url, 1 << 20),
 }
@@ -38,46 +39,36 @@ def generate_requests(protocol: str) -> list[bytes]:
     return requests
 
 
-def measure(corten: str, protocol: str, render: Callable[[str], str], seconds: float) -> float:
+def measure(testbed, protocol, render, seconds):
     """Returns microseconds per line."""
-    sizes: list[int] = []
-
-    def discard(_path: str, _tenant: str, body: bytes) -> int:
-        sizes.append(len(body))
-        return 200
-
-    with contextlib.ExitStack() as cleanup:
-        config = render(cleanup.enter_context(serve(discard)))
-        node = CortenNode(corten, Path(cleanup.enter_context(tempfile.TemporaryDirectory())) / "node", config, cleanup)
-        # The requests repeat, and must not be taken for retries.
-        node.command.append("--storage.deduplication-window=0s")
-        node.start()
-        requests = itertools.cycle(generate_requests(protocol))
-        # The clock that clock_getcpuclockid(3) returns on Linux.
-        cpu_clock = ~node.process.pid << 3 | 2
-        before, deadline, lines = time.clock_gettime(cpu_clock), time.monotonic() + seconds, 0
-        while time.monotonic() < deadline:
-            assert post(node.ports[protocol], PATHS[protocol], next(requests), {}) < 300
-            lines += LINES_PER_REQUEST
-        wait_until_quiet(lambda: len(sizes), 1.5)
-        assert sizes, "nothing was delivered"
-        return (time.clock_gettime(cpu_clock) - before) / lines * 1e6
+    sizes = []
+    backend = testbed.backend(lambda request: sizes.append(len(request.body)), keep_requests=False)
+    node = testbed.node(render(backend.url), start=False, **NODE_OPTIONS)
+    # The requests repeat, and must not count as retries.
+    node.flags["storage.deduplication-window"] = "0s"
+    node.start()
+    requests = itertools.cycle(generate_requests(protocol))
+    before, deadline, lines = precise_cpu_seconds(node), time.monotonic() + seconds, 0
+    while time.monotonic() < deadline:
+        assert post(node.ports[protocol], PATHS[protocol], next(requests), {}) < 300
+        lines += LINES_PER_REQUEST
+    wait_until_quiet(lambda: len(sizes), 1.5)
+    assert sizes, "nothing was delivered"
+    used = precise_cpu_seconds(node) - before
+    node.kill()
+    shutil.rmtree(node.storage)
+    return used / lines * 1e6
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten", type=os.path.abspath)
+def test_cpu_time_per_line(testbed, arguments):
+    parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, choices=range(1, 10), default=3)
     parser.add_argument("--seconds", type=int, choices=range(1, 31), default=5, metavar="1..30")
-    arguments = parser.parse_args()
+    options = parser.parse_args(arguments)
 
-    print("| Protocol | Other stage or processor, µs | Under the budget, µs | Ratio | In a flood, µs |\n|---|--:|--:|--:|--:|")
+    print("\n| Protocol | Other stage or processor, µs | Under the budget, µs | Ratio | In a flood, µs |")
+    print("|---|--:|--:|--:|--:|")
     for protocol in PATHS:
-        renderers = [*CONFIGS.values()] * arguments.rounds
-        runs = [measure(arguments.corten, protocol, render, arguments.seconds) for render in renderers]
+        runs = [measure(testbed, protocol, render, options.seconds) for render in [*CONFIGS.values()] * options.rounds]
         other, under, flood = (statistics.median(runs[index :: len(CONFIGS)]) for index in range(len(CONFIGS)))
-        print(f"| {protocol} | {other:.2f} | {under:.2f} | {under / other:.2f} | {flood:.2f} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+        print(f"| {protocol} | {other:.2f} | {under:.2f} | {under / other:.2f} | {flood:.2f} |")

@@ -1,34 +1,36 @@
-"""Floods one of three nodes with ten times the log budget, kills it, and checks what VictoriaLogs stored.
+"""A cluster keeps the log budget of two tenants in VictoriaLogs through a five-minute flood and a kill.
 
-With --spread, there are five nodes whose receivers do not route, and 40 services that send each batch to the next node.
+In `routed`, one of three nodes receives ten times the budget, and is killed. In `spread`, there are five nodes whose
+receivers do not route, and 40 services that send each batch to the next node.
 
 Tenant 1 uses stage.budget, and tenant 2 otelcol.processor.log_budget. A limiter before VictoriaLogs allows each twice
-its budget. The overflow goes to other accounts of the same VictoriaLogs, without a limit.
+its budget. The overflow goes to other projects of the same VictoriaLogs, without a limit.
+
+ARGS: --seconds SECONDS, --styles STYLE STYLE.
 """
 
 import argparse
 import collections
-import contextlib
 import itertools
-import json
-import os
 import random
-import subprocess
-import sys
-import tempfile
 import threading
 import time
-import urllib.parse
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
-from pipelines import disable_routing, render_budgets
-from ports import free_ports
-from protocols import PATHS, decode_lines, encode_request, post
-from servers import CortenNode, serve, start_cluster, wait_until_quiet, wait_until_ready
-from styles import (
+import pytest
+
+from e2e.harness import Cluster, Request, Response, wait_until
+from e2e.harness.programs import VICTORIA_LOGS
+from e2e.log_budget.pipelines import disable_routing, render_budgets
+from e2e.log_budget.protocols import PATHS, decode_lines, encode_request, post
+from e2e.log_budget.servers import (
+    NODE_OPTIONS,
+    VictoriaLogs,
+    report_checks,
+    wait_until_quiet,
+)
+from e2e.log_budget.styles import (
     KINDS,
     RARE_ERROR_KINDS,
     RETRY_KIND,
@@ -36,6 +38,8 @@ from styles import (
     read_line_id,
     render_line,
 )
+
+pytestmark = [pytest.mark.suite("log-budget", part="cluster"), pytest.mark.needs(VICTORIA_LOGS)]
 
 BUDGET = 30_000
 PROTOCOLS = {"1": "loki", "2": "otlp"}
@@ -88,7 +92,8 @@ class RateLimiter:
             self.full_at[tenant] = max(self.full_at[tenant], now) + size / (2 * BUDGET)
             return True
 
-    def handle(self, path: str, tenant: str, body: bytes) -> int:
+    def handle(self, request: Request) -> Response:
+        path, tenant, body = request.path, request.tenant, request.body
         _, label, rest = path.split("/", 2)
         lines = decode_lines(path, body) if label == "kept" else []
         status = 429
@@ -99,14 +104,14 @@ class RateLimiter:
             self.statuses[status] += 1
             for line in lines if status < 300 else []:
                 self.stored_at.setdefault(read_line_id(line), time.time())
-        return status
+        return Response(status)
 
 
 class LogSenders:
     """Each sender prefers one node or takes all in turn, and retries on the next until its lines are acknowledged."""
 
-    def __init__(self, nodes: list[CortenNode], seconds: float, is_spread: bool) -> None:
-        self.nodes = nodes
+    def __init__(self, cluster: Cluster, seconds: float, is_spread: bool) -> None:
+        self.nodes = cluster.nodes
         self.is_spread = is_spread
         self.start = time.time()
         self.seconds = seconds
@@ -135,27 +140,23 @@ class LogSenders:
                 self.acknowledged.update({key: SentLine(tenant, role, moment, len(text)) for key, text in lines.items()})
 
     def deliver(self, tenant: str, node: int, body: bytes) -> None:
-        protocol = PROTOCOLS[tenant]
-        for attempt in range(600):
-            port = self.nodes[(node + attempt) % len(self.nodes)].ports[protocol]
-            with contextlib.suppress(OSError):
-                if post(port, PATHS[protocol], body, {"X-Scope-OrgID": tenant}) < 300:
-                    return
-            time.sleep(0.05)
-        raise TimeoutError("no node accepts the lines")
+        protocol, attempts = PROTOCOLS[tenant], itertools.count(node)
+
+        def is_acknowledged() -> bool:
+            port = self.nodes[next(attempts) % len(self.nodes)].ports[protocol]
+            return post(port, PATHS[protocol], body, {"X-Scope-OrgID": tenant}) < 300
+
+        wait_until(is_acknowledged, "a node accepts the lines", 30, interval=0.05)
 
 
-def query_sample_rates(port: int, tenant: str, is_archive: bool) -> dict[int, float]:
-    query = urllib.parse.urlencode({"query": "* | fields _msg, sample_rate"})
-    headers = {"AccountID": tenant, "ProjectID": str(int(is_archive))}
-    request = urllib.request.Request(f"http://127.0.0.1:{port}/select/logsql/query?{query}", headers=headers)
-    with urllib.request.urlopen(request, timeout=300) as response:
-        return {read_line_id(row["_msg"]): float(row.get("sample_rate") or 1) for row in map(json.loads, response)}
+def query_sample_rates(victoria, tenant, project):
+    rows = victoria.rows(tenant, project, "_msg, sample_rate")
+    return {read_line_id(row["_msg"]): float(row.get("sample_rate") or 1) for row in rows}
 
 
-def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_at: float) -> bool:
+def check_tenant(tenant, senders, limiter, victoria, killed_at):
     sent = {key: line for key, line in senders.acknowledged.items() if line.tenant == tenant}
-    stored, archived = (query_sample_rates(limiter.port, tenant, is_archive) for is_archive in (False, True))
+    stored, archived = (query_sample_rates(victoria, tenant, project) for project in (0, 1))
     quiet, rare = ([key for key, line in sent.items() if line.role == role] for role in ("quiet", "rare"))
 
     def is_outside_kill(key: int) -> bool:
@@ -169,7 +170,7 @@ def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_
     restored = sum(stored.values()) / len(sent)
     quiet_stored, rare_stored = (sum(key in stored for key in keys) for keys in (quiet, rare))
     anywhere = sum(key in stored or key in archived for key in sent)
-    checks = [
+    return [
         ("Lines of quiet services", f"{quiet_stored} of {len(quiet)}", quiet_stored == len(quiet)),
         ("Their 99th percentile of delay", f"{delay:.1f} s", delay <= 5),
         ("Rare errors of the noisy service", f"{rare_stored} of {len(rare)}", rare_stored == len(rare)),
@@ -177,49 +178,38 @@ def check_tenant(tenant: str, senders: LogSenders, limiter: RateLimiter, killed_
         ("Sum of sample rates, relative to the lines sent", f"{restored:.3f}", abs(restored - 1) <= 0.1),
         ("Lines in the backend or the archive", f"{anywhere} of {len(sent)}", anywhere == len(sent)),
     ]
-    for name, result, passes in checks:
-        print(f"| {PROTOCOLS[tenant]} | {name} | {result} | {'passed' if passes else 'FAILED'} |")
-    return all(passes for _, _, passes in checks)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten", type=os.path.abspath)
-    parser.add_argument("victoria_logs", type=os.path.abspath)
+@pytest.mark.timeout(4500)
+@pytest.mark.parametrize("is_spread", [False, True], ids=["routed", "spread"])
+def test_budget_holds_through_a_flood_and_a_kill(testbed, arguments, is_spread):
+    parser = argparse.ArgumentParser()
     parser.add_argument("--seconds", type=int, default=300, choices=range(150, 3601), metavar="150..3600")
     parser.add_argument("--styles", nargs=2, choices=STYLES, default=["java", "go-json"], help="of each tenant's flood")
-    parser.add_argument("--spread", action="store_true")
-    arguments = parser.parse_args()
+    options = parser.parse_args(arguments)
 
-    with contextlib.ExitStack() as cleanup:
-        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-        [port] = free_ports(1)
-        command = [arguments.victoria_logs, f"-storageDataPath={directory}/victoria", f"-httpListenAddr=127.0.0.1:{port}"]
-        victoria = cleanup.enter_context(subprocess.Popen([*command, "-loggerLevel=ERROR", "-search.maxQueryDuration=5m"]))
-        cleanup.callback(victoria.kill)
-        wait_until_ready(f"http://127.0.0.1:{port}/health", victoria)
-        limiter = RateLimiter(port)
-        config = render_budgets(cleanup.enter_context(serve(limiter.handle)), BUDGET, has_archive=True)
-        config, size = (disable_routing(config), 5) if arguments.spread else (config, 3)
-        nodes = start_cluster(arguments.corten, directory, config, size, cleanup)
+    victoria = VictoriaLogs(testbed)
+    limiter = RateLimiter(victoria.port)
+    config = render_budgets(testbed.backend(limiter.handle, keep_requests=False).url, BUDGET, has_archive=True)
+    config, size = (disable_routing(config), 5) if is_spread else (config, 3)
+    cluster = testbed.cluster(config, size, **NODE_OPTIONS)
 
-        senders = LogSenders(nodes, arguments.seconds, arguments.spread)
-        plans = [(tenant, plan) for tenant, style in zip(PROTOCOLS, arguments.styles) for plan in plan_senders(style, arguments.spread)]
-        with ThreadPoolExecutor(len(plans)) as pool:
-            runs = [pool.submit(senders.run, *plan) for plan in plans]
-            time.sleep(arguments.seconds * 0.6)
-            killed_at = time.time()
-            nodes[0].process.kill()
-            time.sleep(DOWN_SECONDS)
-            nodes[0].start()
-            for run in runs:
-                run.result()
+    senders = LogSenders(cluster, options.seconds, is_spread)
+    styles = zip(PROTOCOLS, options.styles, strict=True)
+    plans = [(tenant, plan) for tenant, style in styles for plan in plan_senders(style, is_spread)]
+    with ThreadPoolExecutor(len(plans)) as pool:
+        runs = [pool.submit(senders.run, *plan) for plan in plans]
+        time.sleep(options.seconds * 0.6)
+        killed_at = time.time()
+        cluster[0].kill()
+        time.sleep(DOWN_SECONDS)
+        cluster[0].start()
+        for run in runs:
+            run.result()
 
-        wait_until_quiet(limiter.statuses.total, 10)
-        print(f"Responses by status: {dict(limiter.statuses)}\n\n| Protocol | Check | Result | |\n|---|---|--:|---|")
-        results = [check_tenant(tenant, senders, limiter, killed_at) for tenant in PROTOCOLS]
-    sys.exit(0 if all(results) else 1)
-
-
-if __name__ == "__main__":
-    main()
+    wait_until_quiet(limiter.statuses.total, 10)
+    print(f"Responses by status: {dict(limiter.statuses)}\n\n| Protocol | Check | Result | |\n|---|---|--:|---|")
+    failures = []
+    for tenant, protocol in PROTOCOLS.items():
+        failures += report_checks(protocol, check_tenant(tenant, senders, limiter, victoria, killed_at))
+    assert failures == []

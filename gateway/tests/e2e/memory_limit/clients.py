@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from wire import field
+from e2e.harness.wire import field
 
 CLIENTS = 2000
 MARKER = b"request-0000000"
@@ -77,12 +77,21 @@ async def export_grpc(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 class Burst:
     port: int
     is_grpc: bool
-    tls: ssl.SSLContext | None
+    ca_file: str | None
+
+    def run(self) -> tuple[collections.Counter[str], set[bytes]]:
+        """Returns the outcomes, and the markers of the acknowledged requests."""
+        acknowledged: set[bytes] = set()
+        return asyncio.run(self.send(acknowledged)), acknowledged
 
     async def send(self, acknowledged: set[bytes]) -> collections.Counter[str]:
         """Connects all clients, then sends 512 spans from each at once. Returns the outcomes."""
         encode, exchange = (encode_grpc, export_grpc) if self.is_grpc else (encode_http, export_http)
         head, tail = encode(encode_spans([b"checkout"] * 512, attributes=8)).split(MARKER)
+
+        tls = self.ca_file and ssl.create_default_context(cafile=self.ca_file)
+        if tls:
+            tls.set_alpn_protocols(["h2" if self.is_grpc else "http/1.1"])
 
         connections: dict[int, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
         connected_at: dict[int, float] = {}
@@ -91,7 +100,7 @@ class Burst:
         async def connect(number: int) -> None:
             async with handshakes:
                 connected_at[number] = time.monotonic()
-                connections[number] = await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=self.tls and "localhost")
+                connections[number] = await asyncio.open_connection("127.0.0.1", self.port, ssl=tls, server_hostname=tls and "localhost")
 
         async def export(number: int) -> str:
             marker = b"request-1%06d" % number
@@ -111,7 +120,7 @@ class Burst:
 
         try:
             # All TLS handshakes can take longer than the server waits for a first request.
-            if not self.tls:
+            if not tls:
                 await asyncio.gather(*map(connect, range(CLIENTS)))
             return collections.Counter(await asyncio.gather(*map(export, range(CLIENTS))))
         finally:

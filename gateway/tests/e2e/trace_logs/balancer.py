@@ -1,13 +1,12 @@
 """A load balancer for the SDKs, which records the lines that Corten acknowledges."""
 
 import contextlib
-import http.client
 import itertools
 import time
 from typing import NamedTuple
 
-from log_budget.protocols import PATHS, find_fields, post
-from log_budget.servers import CortenNode
+from e2e.harness import Node, Request, Response
+from e2e.log_budget.protocols import PATHS, find_fields, post
 
 
 class SentLine(NamedTuple):
@@ -20,22 +19,23 @@ class SentLine(NamedTuple):
 class RecordingBalancer:
     """Sends each attempt to the next node, so the spans and logs of a trace arrive at different nodes."""
 
-    def __init__(self, nodes: list[CortenNode], tenants: tuple[str, ...]) -> None:
+    def __init__(self, nodes: list[Node], tenants: tuple[str, ...]) -> None:
         self.nodes = itertools.cycle(nodes)
         # By tenant and body, which is unique.
         self.lines: dict[str, dict[str, SentLine]] = {tenant: {} for tenant in tenants}
         self.failed_requests = 0
 
-    def handle(self, path: str, tenant: str, body: bytes) -> int:
+    def handle(self, request: Request) -> Response:
+        path, tenant, body = request.path, request.tenant, request.body
         for node in itertools.islice(self.nodes, 100):
-            with contextlib.suppress(OSError, http.client.HTTPException):
+            with contextlib.suppress(OSError):
                 if post(node.ports["otlp"], path, body, {"X-Scope-OrgID": tenant}) == 200:
                     if path == PATHS["otlp"]:
                         self.record(tenant, body)
-                    return 200
+                    return Response(200)
             time.sleep(0.05)
         self.failed_requests += 1
-        return 503
+        return Response(503)
 
     def record(self, tenant: str, request: bytes) -> None:
         for record in find_fields(request, 1, 2, 2):

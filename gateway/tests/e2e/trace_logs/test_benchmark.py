@@ -2,23 +2,26 @@
 
 The sampler receives the same spans in every run, and the CPU time of a run without logs is subtracted. Each figure is
 the median of alternating runs, and covers all nodes.
+
+ARGS: --rounds COUNT, --seconds SECONDS, --rate LINES_PER_SECOND, --nodes COUNT.
 """
 
 import argparse
-import contextlib
 import gzip
-import os
 import random
+import shutil
 import statistics
 import struct
-import tempfile
 import time
-from pathlib import Path
 
-from log_budget.protocols import find_fields, post
-from log_budget.servers import CortenNode, serve, start_cluster
-from log_budget.styles import KINDS, render_line
-from wire import field
+import pytest
+
+from e2e.harness.wire import field
+from e2e.log_budget.protocols import find_fields, post
+from e2e.log_budget.servers import NODE_OPTIONS, precise_cpu_seconds
+from e2e.log_budget.styles import KINDS, render_line
+
+pytestmark = [pytest.mark.suite("bench-trace-logs", part="benchmarks"), pytest.mark.optimised, pytest.mark.timeout(0)]
 
 TRACES_PER_REQUEST = 125
 LINES_PER_TRACE = 4
@@ -67,7 +70,8 @@ def render_config(backend: str, compression: str, follows: bool) -> str:
         other_logs="other_logs_to = [otelcol.exporter.otlphttp.other.input]" * follows,
         sampled_logs="logs = [otelcol.exporter.otlphttp.kept.input]" * follows,
     )
-    return config + "".join(EXPORTER.format(label=label, backend=backend, compression=compression) for label in ("kept", "other"))
+    exporters = (EXPORTER.format(label=label, backend=backend, compression=compression) for label in ("kept", "other"))
+    return config + "".join(exporters)
 
 
 def generate_pair(rng: random.Random, compression: str) -> RequestPair:
@@ -91,64 +95,49 @@ def generate_pair(rng: random.Random, compression: str) -> RequestPair:
     return encode(spans), encode(records)
 
 
-def read_cpu_seconds(nodes: list[CortenNode]) -> float:
-    # The clock that clock_getcpuclockid(3) returns on Linux.
-    return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in nodes)
-
-
-def measure(arguments: argparse.Namespace, pairs: list[RequestPair], compression: str, mode: str) -> float:
+def measure(testbed, options, pairs, compression, mode):
     """Returns the CPU time of a run in microseconds, divided by the lines in `pairs`."""
-    bodies: list[tuple[str, bytes]] = []
+    backend = testbed.backend()
+    nodes = testbed.cluster(render_config(backend.url, compression, mode == "follow"), options.nodes, **NODE_OPTIONS)
+    headers = {"Content-Encoding": "gzip"} if compression == "gzip" else {}
+    before, start = sum(map(precise_cpu_seconds, nodes)), time.monotonic()
+    for index, (spans, logs) in enumerate(pairs):
+        time.sleep(max(0, start + index / len(pairs) * options.seconds - time.monotonic()))
+        port = nodes[index % options.nodes].ports["otlp"]
+        assert post(port, "/v1/traces", spans, headers) == 200
+        assert mode == "spans" or post(port, "/v1/logs", logs, headers) == 200
 
-    def collect(path: str, _tenant: str, body: bytes) -> int:
-        if path.endswith("/v1/logs"):
-            bodies.append((path, body))
-        return 200
+    # Every run lasts equally long, so that the subtraction also removes the CPU time of idle nodes.
+    time.sleep(DRAIN_SECONDS)
+    seconds = sum(map(precise_cpu_seconds, nodes)) - before
+    for node in nodes:
+        node.kill()
+        shutil.rmtree(node.storage)
 
-    def count_lines(prefix: str) -> int:
-        plain = (gzip.decompress(body) if compression == "gzip" else body for path, body in bodies if path.startswith(prefix))
-        return sum(len(list(find_fields(request, 1, 2, 2))) for request in plain)
+    def count_lines(label):
+        requests = (request for request in backend.requests if request.path == f"/{label}/v1/logs")
+        return sum(len(list(find_fields(request.decompressed(), 1, 2, 2))) for request in requests)
 
-    with contextlib.ExitStack() as cleanup:
-        config = render_config(cleanup.enter_context(serve(collect)), compression, mode == "follow")
-        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-        nodes = start_cluster(arguments.corten, directory, config, arguments.nodes, cleanup)
-        headers = {"Content-Encoding": "gzip"} if compression == "gzip" else {}
-        before, start = read_cpu_seconds(nodes), time.monotonic()
-        for index, (spans, logs) in enumerate(pairs):
-            time.sleep(max(0, start + index / len(pairs) * arguments.seconds - time.monotonic()))
-            port = nodes[index % len(nodes)].ports["otlp"]
-            assert post(port, "/v1/traces", spans, headers) == 200
-            assert mode == "spans" or post(port, "/v1/logs", logs, headers) == 200
-
-        # Every run lasts equally long, so that the subtraction also removes the CPU time of idle nodes.
-        time.sleep(DRAIN_SECONDS)
-        lines = len(pairs) * TRACES_PER_REQUEST * LINES_PER_TRACE
-        seconds = read_cpu_seconds(nodes) - before
-        assert count_lines("/") == lines * (mode != "spans"), "the lines were not delivered in time; lower --rate"
-        assert mode != "follow" or 0.05 < count_lines("/kept") / lines < 0.15, "the lines did not follow their traces"
-        return seconds / lines * 1e6
+    lines, kept, other = len(pairs) * TRACES_PER_REQUEST * LINES_PER_TRACE, count_lines("kept"), count_lines("other")
+    backend.requests.clear()
+    assert kept + other == lines * (mode != "spans"), "the lines were not delivered in time; lower --rate"
+    assert mode != "follow" or 0.05 < kept / lines < 0.15, "the lines did not follow their traces"
+    return seconds / lines * 1e6
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten", type=os.path.abspath)
+@pytest.mark.parametrize("compression", ["gzip", "none"])
+def test_cpu_time_per_line(testbed, arguments, compression):
+    parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, choices=range(1, 10), default=3)
     parser.add_argument("--seconds", type=int, choices=range(1, 61), default=10, metavar="1..60")
     parser.add_argument("--rate", type=int, choices=range(1000, 10**6), default=40_000, metavar="LINES_PER_SECOND")
     parser.add_argument("--nodes", type=int, choices=range(1, 10), default=3)
-    parser.add_argument("--compressions", nargs="+", choices=["gzip", "none"], default=["gzip", "none"], help="of input and output")
-    arguments = parser.parse_args()
+    options = parser.parse_args(arguments)
 
-    print("| Compression | Forwarded, µs per line | Following its trace, µs | Ratio |\n|---|--:|--:|--:|")
     modes, rng = ["spans", "forward", "follow"], random.Random(1)
-    for compression in arguments.compressions:
-        requests = arguments.rate * arguments.seconds // (TRACES_PER_REQUEST * LINES_PER_TRACE)
-        pairs = [generate_pair(rng, compression) for _ in range(requests)]
-        runs = [measure(arguments, pairs, compression, mode) for mode in modes * arguments.rounds]
-        spans, forward, follow = (statistics.median(runs[index :: len(modes)]) for index in range(len(modes)))
-        print(f"| {compression} | {forward - spans:.2f} | {follow - spans:.2f} | {(follow - spans) / (forward - spans):.2f} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+    requests = options.rate * options.seconds // (TRACES_PER_REQUEST * LINES_PER_TRACE)
+    pairs = [generate_pair(rng, compression) for _ in range(requests)]
+    runs = [measure(testbed, options, pairs, compression, mode) for mode in modes * options.rounds]
+    spans, forward, follow = (statistics.median(runs[index :: len(modes)]) for index in range(len(modes)))
+    forwarded, followed = forward - spans, follow - spans
+    print(f"{forwarded:.2f} µs per forwarded line, {followed:.2f} following its trace, ratio {followed / forwarded:.2f}")

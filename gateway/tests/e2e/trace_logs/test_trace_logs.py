@@ -1,26 +1,38 @@
-"""Checks that the traces in Jaeger have all their lines in VictoriaLogs, through a rolling restart and a kill.
+"""The traces in Jaeger have all their lines in VictoriaLogs, through a rolling restart and a kill.
 
-Three nodes run a tail sampler with other_logs_to, and a log budget. Each of two tenants has a Python service and a
-Node service, which take part in the same traces.
+Three nodes run a tail sampler with other_logs_to, and the other lines keep a log budget. Each of two tenants has a
+service with the Python SDK and one with the Node SDK, which take part in the same traces.
+
+ARGS=--no-routing keeps logs on the node that has received them.
 """
 
 import argparse
-import contextlib
-import os
+import shutil
 import string
-import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
+from subprocess import PIPE
 from typing import NamedTuple
 
-from backends.backend_servers import VictoriaLogs
-from balancer import RecordingBalancer, SentLine
-from log_budget.servers import CortenNode, serve, start_cluster
-from prometheus.tier import TIMEOUT, get, require
-from stored_data import LOG_OUTPUTS, SERVICES, LoopbackJaeger, StoredLine, read_lines
+import pytest
 
+from e2e.harness import Tool, http, wait_until
+from e2e.harness.programs import E2E, JAEGER, VICTORIA_LOGS
+from e2e.log_budget.servers import NODE_OPTIONS, VictoriaLogs, report_checks
+from e2e.trace_logs.balancer import RecordingBalancer
+from e2e.trace_logs.stored_data import (
+    LOG_OUTPUTS,
+    LoopbackJaeger,
+    StoredLine,
+    read_lines,
+)
+
+NODE_SDK = Tool.npm("trace-logs-node", E2E / "sdk/node/package.json")
+pytestmark = [pytest.mark.suite("trace-logs", part="cluster"), pytest.mark.needs(JAEGER, VICTORIA_LOGS, NODE_SDK)]
+
+HERE = Path(__file__).parent
+STEP_SECONDS = 120
 TENANTS = ("1", "2")
 BUDGET = 6_000
 DECISION_WAIT = 15
@@ -36,60 +48,56 @@ class Timeline(NamedTuple):
     end: float
 
 
-def sum_metric(node: CortenNode, prefix: str) -> float:
-    lines = get(node.admin_port, "/metrics").splitlines()
-    return sum(float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith(prefix))
+def wait_for_ring(nodes):
+    def is_complete():
+        return all(node.metric("corten_cluster_ring_members") == len(nodes) for node in nodes)
+
+    wait_until(is_complete, "all nodes are on the ring", STEP_SECONDS)
 
 
-def wait_for_ring(nodes: list[CortenNode]) -> None:
-    require("all nodes are on the ring", lambda: all(sum_metric(node, "corten_cluster_ring_members") == len(nodes) for node in nodes))
-
-
-def start_services(tenant: str, endpoint: str, payments: str, cleanup: contextlib.ExitStack) -> list[subprocess.Popen[bytes]]:
+def start_services(testbed, tenant, endpoint):
     """The SDKs batch as they do by default. Closing the input of the first process ends both."""
-    commands = ([sys.executable, "-B", str(Path(__file__).with_name("checkout.py"))], ["node", payments])
-    processes: list[subprocess.Popen[bytes]] = []
-    for service, command in zip(SERVICES, commands):
+
+    def start(service, *command, **streams):
         environment = {
-            "PATH": os.environ["PATH"],
             "OTEL_SERVICE_NAME": f"{service}-{tenant}",
             "OTEL_EXPORTER_OTLP_ENDPOINT": endpoint,
             "OTEL_EXPORTER_OTLP_HEADERS": f"x-scope-orgid={tenant}",
             "OTEL_EXPORTER_OTLP_TIMEOUT": "30000",
         }
-        stdin, stdout = (processes[0].stdout, None) if processes else (subprocess.PIPE, subprocess.PIPE)
-        processes.append(cleanup.enter_context(subprocess.Popen(command, stdin=stdin, stdout=stdout, env=environment)))
-        cleanup.callback(processes[-1].kill)
-    return processes
+        return testbed.process(*command, name=service, environment=environment, **streams)
+
+    checkout = start("checkout", sys.executable, "-B", HERE / "checkout.py", stdin=PIPE, stdout=PIPE)
+    return checkout, start("payments", "node", "payments.mjs", stdin=checkout.popen.stdout)
 
 
-def apply_faults(nodes: list[CortenNode]) -> Timeline:
-    start = time.time()
-    released = 'corten_tail_sampling_log_records_total{component_id="otelcol.processor.tail_sampling.apps",decision="sampled"'
-    require("a node releases logs", lambda: any(sum_metric(node, released) for node in nodes))
+def apply_faults(cluster):
+    start, nodes = time.time(), cluster.nodes
+    labels = {"component_id": "otelcol.processor.tail_sampling.apps", "decision": "sampled"}
+    released = "corten_tail_sampling_log_records_total"
+    wait_until(lambda: cluster.metric(released, **labels), "a node releases logs", STEP_SECONDS)
     for node in nodes:
-        node.process.terminate()
-        assert node.process.wait(TIMEOUT) == 0, f"{node.directory.name} failed to shut down"
+        assert node.stop(STEP_SECONDS) == 0, f"{node.name} failed to shut down"
         node.start()
         wait_for_ring(nodes)
-        print(f"{time.time() - start:.0f} s: restarted {node.directory.name}", flush=True)
+        print(f"{time.time() - start:.0f} s: restarted {node.name}")
 
     # The kill must not excuse the traces of the rolling restart.
     time.sleep(KILL_MARGIN + 5)
     kill = time.time()
-    nodes[0].process.kill()
-    print(f"{kill - start:.0f} s: killed {nodes[0].directory.name}", flush=True)
+    nodes[0].kill()
+    print(f"{kill - start:.0f} s: killed {nodes[0].name}")
     # The other nodes take over its traces, and release logs without it.
     wait_for_ring(nodes[1:])
     time.sleep(max(0, kill + KILL_MARGIN - time.time()))
     nodes[0].start()
     wait_for_ring(nodes)
-    print(f"{time.time() - start:.0f} s: started {nodes[0].directory.name}", flush=True)
+    print(f"{time.time() - start:.0f} s: started {nodes[0].name}")
     time.sleep(10)
     return Timeline(start, kill, time.time())
 
 
-def check_tenant(tenant: str, sent: dict[str, SentLine], jaeger: LoopbackJaeger, victoria: VictoriaLogs, timeline: Timeline) -> bool:
+def check_tenant(tenant, sent, jaeger, victoria, timeline):
     traces = jaeger.read_traces(tenant)
     followed, budgeted, archived = (read_lines(victoria, tenant, output) for output in LOG_OUTPUTS)
     stored = {**followed, **budgeted, **archived}
@@ -110,59 +118,55 @@ def check_tenant(tenant: str, sent: dict[str, SentLine], jaeger: LoopbackJaeger,
         return size / (last - first) / BUDGET
 
     volume, offered = measure_volume(budgeted), measure_volume({**budgeted, **archived})
-    checks = [
-        ("Error traces in Jaeger", f"{len(failures & traces.keys())} of {len(failures)}", failures and failures <= traces.keys()),
-        ("Traces with all their lines, away from the kill", f"{len(required - incomplete)} of {len(required)}", required and not required & incomplete),
+    complete, found = required - incomplete, sent.keys() & stored.keys()
+    errors = failures & traces.keys()
+    return [
+        ("Error traces in Jaeger", f"{len(errors)} of {len(failures)}", failures and errors == failures),
+        ("Traces with all their lines, away from the kill", f"{len(complete)} of {len(required)}",
+         required and complete == required),
         (f"Incomplete traces, of {len(excused)} near the kill", extent, incomplete <= excused),
         ("Lines that bypassed the budget without a stored trace", unsampled, unsampled == 0),
-        ("Acknowledged lines in the backend or the archive", f"{len(sent.keys() & stored.keys())} of {len(sent)}", sent.keys() == stored.keys()),
+        ("Acknowledged lines in the backend or the archive", f"{len(found)} of {len(sent)}",
+         sent.keys() == stored.keys()),
         ("Bytes that entered the budget, relative to it", f"{offered:.2f}", offered > 2),
         ("Bytes that left the budget, relative to it", f"{volume:.3f}", abs(volume - 1) <= 0.1),
     ]  # fmt: skip
-    for name, result, passes in checks:
-        print(f"| {tenant} | {name} | {result} | {'passed' if passes else 'FAILED'} |")
-    return all(passes for _, _, passes in checks)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("corten", type=os.path.abspath)
-    parser.add_argument("payments", type=os.path.abspath, help="a copy of payments.mjs beside its packages")
-    parser.add_argument("--no-routing", action="store_true", help="keep logs on the node that has received them")
-    arguments = parser.parse_args()
+def test_logs_follow_their_traces_through_restarts_and_a_kill(testbed, arguments):
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--no-routing", action="store_true")
+    options = parser.parse_args(arguments)
 
-    with contextlib.ExitStack() as cleanup:
-        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-        jaeger, victoria = LoopbackJaeger(directory), VictoriaLogs(directory)
-        for backend in (jaeger, victoria):
-            cleanup.callback(backend.kill)
-            backend.start()
-        config = string.Template(Path(__file__).with_name("pipeline.alloy").read_text()).substitute(
-            BUDGET=f"{BUDGET}B",
-            CLUSTERING="clustering { enabled = false }" * arguments.no_routing,
-            DECISION_WAIT=f"{DECISION_WAIT}s",
-            JAEGER=f"http://127.0.0.1:{jaeger.otlp_port}",
-            VICTORIA_LOGS=f"http://127.0.0.1:{victoria.port}{victoria.otlp_path}",
-        )
-        nodes = start_cluster(arguments.corten, directory, config, 3, cleanup)
-        wait_for_ring(nodes)
+    # Node resolves packages from the directory of the script.
+    shutil.copy(HERE / "payments.mjs", testbed.directory)
+    (testbed.directory / "node_modules").symlink_to(NODE_SDK.path / "node_modules")
+    jaeger, victoria = LoopbackJaeger(testbed), VictoriaLogs(testbed)
+    config = string.Template((HERE / "pipeline.alloy").read_text()).substitute(
+        BUDGET=f"{BUDGET}B",
+        CLUSTERING="clustering { enabled = false }" * options.no_routing,
+        DECISION_WAIT=f"{DECISION_WAIT}s",
+        JAEGER=f"http://127.0.0.1:{jaeger.otlp_port}",
+        VICTORIA_LOGS=f"{victoria.url}/insert/opentelemetry",
+    )
+    cluster = testbed.cluster(config, **NODE_OPTIONS)
+    wait_for_ring(cluster.nodes)
 
-        balancer = RecordingBalancer(nodes, TENANTS)
-        endpoint = cleanup.enter_context(serve(balancer.handle))
-        services = [start_services(tenant, endpoint, arguments.payments, cleanup) for tenant in TENANTS]
-        require("every tenant sends logs", lambda: all(balancer.lines.values()))
-        timeline = apply_faults(nodes)
-        for checkout, _ in services:
-            checkout.stdin.close()
-        assert all(process.wait(TIMEOUT) == 0 for processes in services for process in processes), "a service failed"
-        assert balancer.failed_requests == 0, "no node accepted a request"
+    balancer = RecordingBalancer(cluster.nodes, TENANTS)
+    endpoint = testbed.backend(balancer.handle, keep_requests=False).url
+    services = [start_services(testbed, tenant, endpoint) for tenant in TENANTS]
+    wait_until(lambda: all(balancer.lines.values()), "every tenant sends logs", STEP_SECONDS)
+    timeline = apply_faults(cluster)
+    for checkout, _ in services:
+        checkout.popen.stdin.close()
+    assert all(process.wait(STEP_SECONDS) == 0 for processes in services for process in processes), "a service failed"
+    assert balancer.failed_requests == 0, "no node accepted a request"
 
-        require("all queues are empty", lambda: not any(sum_metric(node, "corten_queue_items{") for node in nodes))
-        get(victoria.port, "/internal/force_flush")
-        print(f"{time.time() - timeline.start:.0f} s: all queues are empty\n\n| Tenant | Check | Result | |\n|---|---|--:|---|")
-        results = [check_tenant(tenant, balancer.lines[tenant], jaeger, victoria, timeline) for tenant in TENANTS]
-    sys.exit(0 if all(results) else 1)
-
-
-if __name__ == "__main__":
-    main()
+    wait_until(lambda: not any(node.metric("corten_queue_items") for node in cluster), "queues are empty", STEP_SECONDS)
+    http(f"{victoria.url}/internal/force_flush")
+    print(f"{time.time() - timeline.start:.0f} s: all queues are empty\n")
+    print("| Tenant | Check | Result | |\n|---|---|--:|---|")
+    failures = []
+    for tenant in TENANTS:
+        failures += report_checks(tenant, check_tenant(tenant, balancer.lines[tenant], jaeger, victoria, timeline))
+    assert failures == []
