@@ -1,19 +1,24 @@
 """Boots systemd in a directory, with its own processes, mounts and cgroups and the caller's network."""
 
+import contextlib
 import os
-import shutil
-import signal
-import subprocess
 import tarfile
-import time
-from collections.abc import Callable
 from pathlib import Path
-from types import TracebackType
-from typing import Self, TypeVar
 
-T = TypeVar("T")
+import psutil
 
-PATIENCE = 60  # seconds
+from e2e.harness import Process, Tool, run, wait_until
+
+RELEASE = os.environ.get("DEBIAN_RELEASE", "")
+BOOTSTRAP = f"""
+apt-get update -qq
+host=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
+mirror=$(apt-get indextargets --format '$(REPO_URI)' "Codename: $host" | sed -n 1p)
+mmdebstrap --quiet --mode=root --format=tar --variant=essential --dpkgopt='path-exclude=/usr/share/locale/*' \\
+  --include=systemd,passwd,ca-certificates,tzdata,libstdc++6,rpm "{RELEASE or "$host"}" "$path" "$mirror"
+"""
+DEBIAN = Tool(f"debian-{RELEASE or 'host'}.tar", BOOTSTRAP, ["root", "apt-get", "mmdebstrap"], [Path("/etc/os-release")])
+NAMESPACES = ["--mount", "--pid", "--uts", "--ipc", "--cgroup"]
 
 # The setup that a container engine does before it starts PID 1. $1 is the machine's directory.
 BOOT = """
@@ -39,58 +44,55 @@ exec env -i container=test PATH=/usr/sbin:/usr/bin /lib/systemd/systemd --unit=m
 """
 
 
-class Machine:
-    """A machine that runs for the duration of a `with` block."""
+class Machine(Process):
+    def __init__(self, root: Path) -> None:
+        self.root, self.systemd = root, None
+        with tarfile.open(DEBIAN.path) as files:
+            extract_root(files, root)
+        hierarchy = next(mount.mountpoint for mount in psutil.disk_partitions(all=True) if mount.fstype == "cgroup2")
+        self.cgroup = Path(hierarchy, f"corten-packages-{os.getpid()}")
+        self.cgroup.mkdir()
+        enter = f'echo $$ >"{self.cgroup}/cgroup.procs"; exec "$@"'
+        command = ["sh", "-c", enter, "_", "unshare", *NAMESPACES, "--fork", "sh", "-c", BOOT, "_", root]
+        super().__init__(command, root.with_suffix(".log"), ready=self.has_booted, start_seconds=60)
 
-    def __init__(self, root: Path, folder: Path) -> None:
-        self.root = folder
-        with tarfile.open(root) as files:
-            extract_root(files, folder)
-        mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
-        above = next(mount[1] for mount in mounts if mount[2] == "cgroup2")
-        self.group = Path(above) / f"corten-{folder.name}-{os.getpid()}"
+    def has_booted(self) -> bool:
+        self.systemd = next((child for child in psutil.Process(self.pid).children() if child.name() == "systemd"), None)
+        return bool(self.systemd) and self.query("systemctl", "is-system-running") in {"running", "degraded"}
 
-    def __enter__(self) -> Self:
-        self.group.mkdir()
-        enter = f'echo $$ >"{self.group}/cgroup.procs"; exec "$@"'
-        apart = ["unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--fork"]
-        command = ["sh", "-c", enter, "_", *apart, "sh", "-c", BOOT, "_", str(self.root)]
-        self.running = subprocess.Popen(command)
-        self.first = until("the machine starts", self.find)
-        until("systemd answers", lambda: self.ask("systemctl", "is-system-running") in {"running", "degraded"})
-        return self
+    def close(self) -> None:
+        # systemd leaves the process group. As the first process of its namespace, it takes all others with it.
+        if self.systemd:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                self.systemd.kill()
+        super().close()
+        wait_until(lambda: "populated 0" in (self.cgroup / "cgroup.events").read_text(), "all processes have exited")
+        for cgroup in [*sorted(self.cgroup.rglob("*/"), reverse=True), self.cgroup]:
+            cgroup.rmdir()
 
-    def find(self) -> int | None:
-        """Returns the ID of the machine's first process, once that is systemd."""
-        first = child(self.running)
-        is_up = first and Path(f"/proc/{first}/comm").read_text().strip() == "systemd"
-        return first if is_up else None
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if error:
-            print(self.ask("journalctl", "--no-pager", "--lines=40", "--unit=corten"))
-        end(self.running)
-        until("its processes end", lambda: "populated 0" in (self.group / "cgroup.events").read_text())
-        for group in sorted(self.group.rglob("*/"), reverse=True):
-            group.rmdir()
-        self.group.rmdir()
-        shutil.rmtree(self.root)
-
-    def enter(self, *command: str) -> subprocess.CompletedProcess[str]:
-        into = ["nsenter", f"--target={self.first}", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--wd"]
-        return subprocess.run([*into, *command], capture_output=True, text=True, check=False)
+    def enter(self, *command: str, check: bool = False):
+        return run("nsenter", f"--target={self.systemd.pid}", *NAMESPACES, "--root", "--wd", *command, check=check)
 
     def run(self, *command: str) -> str:
         """Returns the output of a command that must succeed."""
-        done = self.enter(*command)
-        assert done.returncode == 0, f"{command}: {done.returncode}\n{done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
+        result = self.enter(*command, check=True)
+        return result.stdout + result.stderr
 
-    def ask(self, *command: str) -> str:
+    def query(self, *command: str) -> str:
         """Returns the output of a command, whatever its exit status."""
         return self.enter(*command).stdout.strip()
+
+    def install(self, package: Path) -> str:
+        (self.root / package.name).write_bytes(package.read_bytes())
+        # Debian's rpm does not see Debian's packages, and so cannot resolve dependencies.
+        commands = {".deb": ["dpkg", "--install"], ".rpm": ["rpm", "--upgrade", "--nodeps", "--replacepkgs"]}
+        return self.run(*commands[package.suffix], f"/{package.name}")
+
+    def service_state(self) -> str:
+        return self.query("systemctl", "is-active", "corten")
+
+    def service_pid(self) -> str:
+        return self.query("systemctl", "show", "--property=MainPID", "--value", "corten")
 
 
 def extract_root(archive: tarfile.TarFile, directory: Path) -> None:
@@ -98,27 +100,3 @@ def extract_root(archive: tarfile.TarFile, directory: Path) -> None:
     # Debian 12's Python has no `filter` argument, and Python 3.14 filters by default.
     archive.extraction_filter = lambda member, _: member
     archive.extractall(directory, numeric_owner=True)
-
-
-def child(running: subprocess.Popen[bytes]) -> int | None:
-    """Returns the ID of a process's child."""
-    children = Path(f"/proc/{running.pid}/task/{running.pid}/children").read_text().split()
-    return int(children[0]) if children else None
-
-
-def end(unshare: subprocess.Popen[bytes]) -> None:
-    """Stops the first process of a namespace, which stops all the others."""
-    first = child(unshare)
-    unshare.kill()
-    if first:
-        os.kill(first, signal.SIGKILL)
-    unshare.wait()
-
-
-def until(what: str, done: Callable[[], T | None]) -> T:
-    """Waits until a condition is true."""
-    deadline = time.monotonic() + PATIENCE
-    while not (found := done()):
-        assert time.monotonic() < deadline, f"waited in vain: {what}"
-        time.sleep(0.1)
-    return found

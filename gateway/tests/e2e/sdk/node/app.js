@@ -1,4 +1,4 @@
-// An application without SDK setup. It makes one HTTP request and logs one line. See guide.py.
+// An application without SDK setup. It makes one HTTP request and logs one line. See test_guide.py.
 
 const http = require("node:http");
 const logger = require("pino")();

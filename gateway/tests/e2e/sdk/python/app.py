@@ -1,4 +1,4 @@
-"""An application without SDK setup. It makes one HTTP request and logs one line. See guide.py."""
+"""An application without SDK setup. It makes one HTTP request and logs one line. See test_guide.py."""
 
 import logging
 import os
