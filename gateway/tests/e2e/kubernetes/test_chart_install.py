@@ -23,9 +23,11 @@ pytestmark = [
 CHART = REPOSITORY / "examples/kubernetes/corten"
 ADDRESSES = ("192.0.2.10", "192.0.2.11")
 PULL_SECRETS = [{"name": "registry"}]
+# With routing, the owner of the log stream would queue the backlog, and not the pod that receives it.
 BACKEND_DOWN = """
 otelcol.receiver.otlp "in" {
   http { endpoint = "0.0.0.0:4318" }
+  clustering { enabled = false }
   output { logs = [otelcol.exporter.otlphttp.down.input] }
 }
 otelcol.exporter.otlphttp "down" {
