@@ -17,7 +17,9 @@ mirror=$(apt-get indextargets --format '$(REPO_URI)' "Codename: $host" | sed -n 
 mmdebstrap --quiet --mode=root --format=tar --variant=essential --dpkgopt='path-exclude=/usr/share/locale/*' \\
   --include=systemd,passwd,ca-certificates,tzdata,libstdc++6,rpm "{RELEASE or "$host"}" "$path" "$mirror"
 """
-DEBIAN = Tool(f"debian-{RELEASE or 'host'}.tar", BOOTSTRAP, ["root", "apt-get", "mmdebstrap"], [Path("/etc/os-release")])
+DEBIAN = Tool(
+    f"debian-{RELEASE or 'host'}.tar", BOOTSTRAP, ["root", "apt-get", "mmdebstrap"], [Path("/etc/os-release")]
+)
 NAMESPACES = ["--mount", "--pid", "--uts", "--ipc", "--cgroup"]
 
 # The setup that a container engine does before it starts PID 1. $1 is the machine's directory.

@@ -261,7 +261,16 @@ def test_image_runs_as_in_a_container_engine(testbed):
     assert f"CORTEN_STORAGE_PATH={DATA}" in config["Env"]
 
     environment = ["env", "-i", *config["Env"], "CORTEN_LOGS_ENDPOINT=http://127.0.0.1:4000"]
-    command = ["sh", "-c", START, "_", root, f"{config['User']}:{config['User']}", *config["Entrypoint"], *config["Cmd"]]
+    command = [
+        "sh",
+        "-c",
+        START,
+        "_",
+        root,
+        f"{config['User']}:{config['User']}",
+        *config["Entrypoint"],
+        *config["Cmd"],
+    ]
     testbed.process("unshare", "--mount", "--pid", "--fork", *environment, *command, name="image")
     wait_until_ready()
     send(0, 10)

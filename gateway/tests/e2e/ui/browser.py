@@ -125,7 +125,9 @@ class Page:
     def until(self, script, seconds=TIMEOUT):
         """Waits until an expression is true in a fully loaded page."""
         loaded = f"document.readyState === 'complete' && ({script})"
-        wait_until(lambda: self.run(loaded), script, seconds, details=lambda: self.run("document.body.innerText")[:2000])
+        wait_until(
+            lambda: self.run(loaded), script, seconds, details=lambda: self.run("document.body.innerText")[:2000]
+        )
 
     def screenshot(self, name):
         if directory := os.environ.get("PICTURES"):

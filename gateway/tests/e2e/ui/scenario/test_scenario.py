@@ -1,4 +1,4 @@
-"""Compares the figures, verdicts and actions of three nodes with what two backends stored, through an outage and a kill.
+"""Compares the figures, verdicts and actions of three nodes with two backends' data, through an outage and a kill.
 
 ARGS="2 3 4" selects the seeds, and PICTURES=DIR saves screenshots.
 """
