@@ -1,11 +1,7 @@
 """Builds, resolves and receives OTLP profiles with the official protobuf classes."""
 
 import gzip
-import http.server
 import random
-import threading
-import urllib.error
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -19,6 +15,8 @@ from opentelemetry.proto.collector.profiles.v1development.profiles_service_pb2 i
 from opentelemetry.proto.collector.profiles.v1development.profiles_service_pb2 import (
     ExportProfilesServiceResponse as Response,
 )
+
+from e2e import harness
 
 PATH = "/v1development/profiles"
 
@@ -78,12 +76,9 @@ def resolve(message: Any, tables: Any) -> Any:
 
 
 def post(port: int, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{PATH}", body, {"Content-Type": "application/x-protobuf"} | headers)
-    try:
-        with urllib.request.urlopen(request, timeout=60) as response:
-            return response.status, response.read()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read()
+    headers = {"Content-Type": "application/x-protobuf"} | headers
+    response = harness.http(f"http://127.0.0.1:{port}{PATH}", body, headers=headers, check=False, timeout=60)
+    return response.status_code, response.content
 
 
 def export(port: int, request: Request, tenant: str) -> None:
@@ -94,18 +89,15 @@ def export(port: int, request: Request, tenant: str) -> None:
 class Backend:
     """Records requests over gRPC and HTTP. Like Pyroscope, it reports an invalid profile as a server error."""
 
-    def __init__(self) -> None:
+    def __init__(self, testbed: harness.Testbed) -> None:
         self.requests: dict[str, list[tuple[str, Request]]] = {"grpc": [], "http": []}
         self.is_down, self.rejected, self.bytes_max = False, b"nothing", 1 << 30
         backend = self
 
-        class HttpHandler(http.server.BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                request = Request.FromString(gzip.decompress(self.rfile.read(int(self.headers["Content-Length"]))))
-                status, text = backend.receive("http", self.headers["X-Scope-OrgID"], request) if self.path == PATH else (404, "")
-                self.send_response_only(status)
-                self.end_headers()
-                self.wfile.write(text.encode())
+        def handle(request: harness.Request) -> harness.Response:
+            if request.path != PATH:
+                return harness.Response(404)
+            return harness.Response(*self.receive("http", request.tenant, Request.FromString(gzip.decompress(request.body))))
 
         class GrpcHandler(service.ProfilesServiceServicer):
             def Export(self, request: Request, context: grpc.ServicerContext) -> Response:
@@ -114,13 +106,12 @@ class Backend:
                     context.abort(grpc.StatusCode[{413: "RESOURCE_EXHAUSTED", 500: "UNKNOWN", 503: "UNAVAILABLE"}[status]], text)
                 return Response()
 
-        self.http = http.server.ThreadingHTTPServer(("127.0.0.1", 0), HttpHandler)
-        self.http.socket.listen(128)
-        threading.Thread(target=self.http.serve_forever, daemon=True).start()
+        self.http = testbed.backend(handle, keep_requests=False)
         self.grpc = grpc.server(ThreadPoolExecutor(4))
         service.add_ProfilesServiceServicer_to_server(GrpcHandler(), self.grpc)
         self.grpc_port = self.grpc.add_insecure_port("127.0.0.1:0")
         self.grpc.start()
+        testbed.callback(self.grpc.stop, 0)
 
     def receive(self, protocol: str, tenant: str, request: Request) -> tuple[int, str]:
         if self.is_down:
@@ -135,7 +126,3 @@ class Backend:
     def names(self, protocol: str) -> list[str]:
         resources = (resource for _, request in self.requests[protocol] for resource in request.resource_profiles)
         return sorted(resource.resource.attributes[0].value.string_value for resource in resources)
-
-    def stop(self) -> None:
-        self.http.shutdown()
-        self.grpc.stop(0)

@@ -2,10 +2,7 @@
 
 import urllib.parse
 
-from e2e.discovery.comparison import (
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, wait_for
 
 ZONES = "<R><availabilityZoneInfo><item><zoneName>a</zoneName><zoneId>az1</zoneId></item></availabilityZoneInfo></R>"
 INSTANCES = """<R>{token}<reservationSet><item><ownerId>1</ownerId><instancesSet><item>

@@ -4,11 +4,7 @@
 import pytest
 
 from e2e.discovery import azure_api
-from e2e.discovery.comparison import (
-    FAILURES,
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import FAILURES, check_failures, wait_for
 
 # Prometheus 2.42 converts the group to lowercase. Current versions keep its case, as Corten does.
 GROUP = "/subscriptions/s/resourceGroups/web(1)"

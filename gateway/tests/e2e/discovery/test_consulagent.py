@@ -2,10 +2,7 @@
 
 import json
 
-from e2e.discovery.comparison import (
-    SERVERS,
-    wait_for,
-)
+from e2e.discovery.comparison import SERVERS, wait_for
 from e2e.harness import free_port, http
 
 

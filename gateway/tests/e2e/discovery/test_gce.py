@@ -3,9 +3,7 @@
 
 
 from e2e.discovery import google_api
-from e2e.discovery.comparison import (
-    check_failures,
-)
+from e2e.discovery.comparison import check_failures
 
 FILTER = 'labels.env = "a&b"'
 NAT = {"type": "ONE_TO_ONE_NAT"}

@@ -3,10 +3,7 @@
 import json
 import time
 
-from e2e.discovery.comparison import (
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, wait_for
 from e2e.harness import Response
 
 TYPE = "type.googleapis.com/kuma.observability.v1.MonitoringAssignment"

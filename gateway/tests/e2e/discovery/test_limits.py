@@ -2,11 +2,7 @@
 
 import re
 
-from e2e.discovery.comparison import (
-    Component,
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import Component, check_failures, wait_for
 from e2e.harness import Response
 
 CONFIG = 'discovery.scaleway "test" {{\nrole = "instance"\nsecret_key = "k"\napi_url = "{}"\nrefresh_interval = "1s"\n}}'

@@ -2,10 +2,7 @@
 
 import json
 
-from e2e.discovery.comparison import (
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, wait_for
 from e2e.harness import Response
 
 SPECS = {"disk": 81920, "memory": 4096, "vcpus": 2, "gpus": 1, "transfer": 4000}

@@ -8,11 +8,7 @@ import re
 import pytest
 
 from e2e.discovery import rsa_keys
-from e2e.discovery.comparison import (
-    check_failures,
-    expect,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, expect, wait_for
 from e2e.harness import Response
 
 TENANCY = "ocid1.tenancy.oc19..t"

@@ -4,10 +4,7 @@ import json
 
 import pytest
 
-from e2e.discovery.comparison import (
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, wait_for
 from e2e.harness import Response
 
 SERVER = {"name": "web", "status": "ACTIVE", "tenant_id": "t", "user_id": "u", "flavor": {"id": "1"}, "image": "", "metadata": {"a-b": "c"}}

@@ -5,11 +5,7 @@ import hmac
 import json
 import re
 
-from e2e.discovery.comparison import (
-    check_failures,
-    expect,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, expect, wait_for
 from e2e.harness import Response
 
 MACHINE = {"VmId": "i-1", "State": "running", "PrivateIp": "10.0.0.1", "PublicIp": "192.0.2.1", "Placement": {"SubregionName": "a"}}

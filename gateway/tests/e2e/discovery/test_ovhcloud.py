@@ -3,10 +3,7 @@
 import hashlib
 import time
 
-from e2e.discovery.comparison import (
-    FAILURES,
-    check_failures,
-)
+from e2e.discovery.comparison import FAILURES, check_failures
 from e2e.harness import Response
 
 MODEL = {"name": "value", "offer": "VPS", "version": "2019v1", "datacenter": ["gra", "sbg"], "maximumAdditionnalIp": 16}

@@ -2,9 +2,7 @@
 
 import json
 
-from e2e.discovery.comparison import (
-    check_failures,
-)
+from e2e.discovery.comparison import check_failures
 
 QUERY = 'resources { type = "Class" }'
 RESOURCE = {"resource": "49af", "type": "Class", "title": "Exporter", "exported": False, "file": None, "environment": "production"}

@@ -8,11 +8,7 @@ import urllib.parse
 import pytest
 
 from e2e.discovery import rsa_keys
-from e2e.discovery.comparison import (
-    check_failures,
-    expect,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, expect, wait_for
 from e2e.harness import Response
 
 SETTINGS = {"project": "p", "refresh_interval": "1s"}

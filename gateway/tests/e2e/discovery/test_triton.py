@@ -2,9 +2,7 @@
 
 import ssl
 
-from e2e.discovery.comparison import (
-    check_failures,
-)
+from e2e.discovery.comparison import check_failures
 
 CONTAINER = {"server_uuid": "s1", "vm_alias": "web", "vm_brand": "lx", "vm_image_uuid": "image"}
 

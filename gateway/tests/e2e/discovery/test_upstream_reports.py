@@ -11,11 +11,7 @@ from e2e.discovery import (
     test_openstack,
     test_ovhcloud,
 )
-from e2e.discovery.comparison import (
-    Component,
-    expect,
-    wait_for,
-)
+from e2e.discovery.comparison import Component, expect, wait_for
 from e2e.harness import Response
 
 AWS_KEYS = {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_REGION": "r"}

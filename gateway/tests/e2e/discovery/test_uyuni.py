@@ -2,10 +2,7 @@
 
 import xmlrpc.client
 
-from e2e.discovery.comparison import (
-    check_failures,
-    wait_for,
-)
+from e2e.discovery.comparison import check_failures, wait_for
 from e2e.harness import Response
 
 PASSWORD = "<p&ß>"

@@ -1,44 +1,46 @@
 """Kills the gateway while scrapes of mock endpoints are queued."""
 
 import json
-import sys
 
-from harness import RETRY, StoreTest, block, output
-from processes import free_port
+import pytest
+
+from e2e.harness import Response
+from e2e.stores.store_bed import RETRY, block, output, wait_for
 
 
-class PollingTest(StoreTest):
-    def setUp(self) -> None:
-        super().setUp()
-        port = free_port()
-        self.start(port, sys.executable, "-m", "http.server", "--bind=127.0.0.1", str(port))
-        self.url = f"http://127.0.0.1:{port}"
+@pytest.fixture
+def pages():
+    return {}
 
-    def publish(self, path: str, text: str) -> None:
-        (self.directory / path).parent.mkdir(exist_ok=True)
-        (self.directory / path).write_text(text)
 
-    def check_kills(self, kind: str, path: str, response: str, *arguments: str) -> None:
-        """Gives each process its own `VALUE` to scrape. Nothing can be delivered until the last one."""
-        values, obstacle = ("1111", "2222", "3333", "4444"), self.directory / "out"
-        obstacle.touch()
-        receiver = block(f'otelcol.receiver.{kind} "test"', 'collection_interval = "1s"', *arguments, output(["metrics"], "exporter.file.test"))
-        self.gateway(receiver + block('otelcol.exporter.file "test"', 'path = "out/data.json"', RETRY))
-        for value in values:
-            queued = self.metric("corten_queue_items")
-            self.publish(path, response.replace("VALUE", value))
-            self.wait_until(lambda queued=queued: self.metric("corten_queue_items") > queued, "a scrape")
-            (self.directory / path).unlink()
-            self.kill_and_restart()
-            self.wait_until(lambda queued=queued: self.metric("corten_queue_items") > queued, "the recovered queue")
-        obstacle.unlink()
-        self.wait_until(lambda: all(f'"{value}"' in self.files("out/*.json") for value in values), "every value")
+@pytest.fixture
+def url(start_backend, pages):
+    return start_backend(lambda request: pages.get(request.path, Response(404))).url
 
-    def test_ecs(self) -> None:
-        self.environment["ECS_CONTAINER_METADATA_URI_V4"] = self.url
-        self.publish("task/index.html", json.dumps({"TaskARN": "arn:aws:ecs:eu-west-1:1:task/shop/a", "Containers": [{"DockerId": "a"}]}))
-        self.check_kills("awsecscontainermetrics", "task/stats", '{"a": {"id": "a", "memory_stats": {"usage": VALUE}}}')
 
-    def test_kubelet(self) -> None:
-        summary = '{"node": {"nodeName": "a", "memory": {"usageBytes": VALUE}}, "pods": []}'
-        self.check_kills("kubeletstats", "stats/summary", summary, f'endpoint = "{self.url}"', 'auth_type = "none"')
+def check_kills(bed, pages, kind, path, response, *arguments):
+    """Gives each process its own `VALUE` to scrape. Nothing can be delivered until the last one."""
+    values, obstacle = ("1111", "2222", "3333", "4444"), bed.directory / "out"
+    obstacle.touch()
+    receiver = block(f'otelcol.receiver.{kind} "test"', 'collection_interval = "1s"', *arguments, output(["metrics"], "exporter.file.test"))
+    bed.gateway(receiver + block('otelcol.exporter.file "test"', 'path = "out/data.json"', RETRY))
+    for value in values:
+        queued = bed.node.metric("corten_queue_items")
+        pages[path] = response.replace("VALUE", value)
+        wait_for(lambda queued=queued: bed.node.metric("corten_queue_items") > queued, "a scrape")
+        del pages[path]
+        bed.kill_and_restart()
+        wait_for(lambda queued=queued: bed.node.metric("corten_queue_items") > queued, "the recovered queue")
+    obstacle.unlink()
+    wait_for(lambda: all(f'"{value}"' in bed.files("out/*.json") for value in values), "every value")
+
+
+def test_ecs(bed, pages, url):
+    bed.environment["ECS_CONTAINER_METADATA_URI_V4"] = url
+    pages["/task"] = json.dumps({"TaskARN": "arn:aws:ecs:eu-west-1:1:task/shop/a", "Containers": [{"DockerId": "a"}]})
+    check_kills(bed, pages, "awsecscontainermetrics", "/task/stats", '{"a": {"id": "a", "memory_stats": {"usage": VALUE}}}')
+
+
+def test_kubelet(bed, pages, url):
+    summary = '{"node": {"nodeName": "a", "memory": {"usageBytes": VALUE}}, "pods": []}'
+    check_kills(bed, pages, "kubeletstats", "/stats/summary", summary, f'endpoint = "{url}"', 'auth_type = "none"')

@@ -1,11 +1,12 @@
 """Tests the Splunk exporter against a mock of HEC's documented responses."""
 
 import json
-from email.message import Message
 
-from harness import (
+import pytest
+
+from e2e.stores.store_bed import (
     SIGNALS,
-    StoreTest,
+    StoreBed,
     attributes,
     block,
     exporter,
@@ -15,14 +16,20 @@ from harness import (
 )
 
 
-class SplunkTest(StoreTest):
-    def connect(self, *arguments: str) -> None:
+@pytest.fixture
+def bed(testbed):
+    return SplunkBed(testbed)
+
+
+class SplunkBed(StoreBed):
+    def connect(self, *arguments):
         self.stored, self.uses_acks, self.polls = "", False, 0
-        self.channels: dict[str, list[str]] = {}
+        self.channels = {}
         splunk = block("splunk", 'token = "t"', *arguments)
         self.gateway(exporter("splunkhec", self.serve(self.respond), splunk), output(SIGNALS, "exporter.splunkhec.test"))
 
-    def respond(self, path: str, headers: Message, body: str) -> tuple[int, str]:
+    def respond(self, request, body):
+        path, headers = request.target, request.headers
         if self.uses_acks:
             return self.respond_on_channel(path, headers["X-Splunk-Request-Channel"], body)
         if "/raw" in path:
@@ -37,7 +44,7 @@ class SplunkTest(StoreTest):
             self.stored += line
         return (200, '{"code": 0}') if body else (400, '{"text": "No data", "code": 5}')
 
-    def respond_on_channel(self, path: str, channel: str | None, body: str) -> tuple[int, str]:
+    def respond_on_channel(self, path, channel, body):
         """Indexes a request only when it acknowledges it, and loses all others in two restarts."""
         if not channel:
             return 400, '{"text": "Data channel is missing", "code": 10}'
@@ -53,37 +60,40 @@ class SplunkTest(StoreTest):
         self.stored += "".join(requests[number] for number, is_indexed in acks.items() if is_indexed)
         return 200, json.dumps({"acks": acks})
 
-    def test_token_that_requires_a_channel(self) -> None:
-        self.connect()
-        self.uses_acks = True
-        self.deliver("logs", [item("logs", 0)])
-        self.assertEqual(numbers("logs", self.stored), [0])
 
-    def test_indexer_acknowledgement_with_kills(self) -> None:
-        self.connect('ack_timeout = "2s"')
-        self.uses_acks = True
-        self.send_with_kills(*SIGNALS)
-        self.expect_all(lambda: self.stored, *SIGNALS)
+def test_token_that_requires_a_channel(bed):
+    bed.connect()
+    bed.uses_acks = True
+    bed.deliver("logs", [item("logs", 0)])
+    assert numbers("logs", bed.stored) == [0]
 
-    def test_incorrect_index(self) -> None:
-        self.connect()
-        records = [item("logs", number, **{"com.splunk.index": "main" if number < 99 else "typo"}) for number in range(100)]
-        for _ in range(2):
-            self.stored = ""
-            self.assertEqual(self.deliver("logs", records), 1)
-        with self.subTest("no duplicates"):
-            self.assertEqual(numbers("logs", self.stored), list(range(99)))
-        self.assertIn("typo", self.log.read_text())
 
-    def test_missing_and_blank_bodies(self) -> None:
-        self.connect()
-        for text in "", " ":
-            with self.subTest(text=text):
-                self.assertEqual(self.deliver("logs", [{"body": {"stringValue": text}}]), 0)
-        self.deliver("logs", [{"attributes": attributes({"kind": "measurement"})}])
-        self.assertIn("measurement", self.stored)
+def test_indexer_acknowledgement_with_kills(bed):
+    bed.connect('ack_timeout = "2s"')
+    bed.uses_acks = True
+    bed.send_with_kills(*SIGNALS)
+    bed.expect_all(lambda: bed.stored, *SIGNALS)
 
-    def test_raw_events_have_the_configured_metadata(self) -> None:
-        self.connect("export_raw = true", 'index = "audit"', 'sourcetype = "a&b"')
-        self.deliver("logs", [{"body": {"stringValue": "text"}}])
-        self.assertEqual(self.stored, "/services/collector/raw?index=audit&sourcetype=a%26b text\n")
+
+def test_incorrect_index(bed):
+    bed.connect()
+    records = [item("logs", number, **{"com.splunk.index": "main" if number < 99 else "typo"}) for number in range(100)]
+    for _ in range(2):
+        bed.stored = ""
+        assert bed.deliver("logs", records) == 1
+    assert numbers("logs", bed.stored) == list(range(99))
+    assert "typo" in bed.node.output()
+
+
+def test_missing_and_blank_bodies(bed):
+    bed.connect()
+    for text in "", " ":
+        assert bed.deliver("logs", [{"body": {"stringValue": text}}]) == 0
+    bed.deliver("logs", [{"attributes": attributes({"kind": "measurement"})}])
+    assert "measurement" in bed.stored
+
+
+def test_raw_events_have_the_configured_metadata(bed):
+    bed.connect("export_raw = true", 'index = "audit"', 'sourcetype = "a&b"')
+    bed.deliver("logs", [{"body": {"stringValue": "text"}}])
+    assert bed.stored == "/services/collector/raw?index=audit&sourcetype=a%26b text\n"
