@@ -73,7 +73,7 @@ class Gateway(Node):
     def administer(self, *arguments):
         run(self.binary, *arguments, f"--server={self.url}")
 
-    def ledger(self, outcome=None, part="", **labels):
+    def ledger(self, outcome=None, *, part="", **labels):
         """Counts the profiles with these labels, and with `part` in their component or reason."""
         wanted = ({"signal": "profiles"} | labels | ({"outcome": outcome} if outcome else {})).items()
         samples = [one for one in self.samples("corten_ledger_items_total") if wanted <= one.labels.items()]
@@ -190,8 +190,8 @@ def test_cluster_with_kills_and_handoff(testbed, backend, exporters):
         for node in nodes:
             node.kill()
             node.start()
-            goal = node.ledger("accepted", "otlphttp") + 10
-            wait_for(lambda node=node, goal=goal: node.ledger("accepted", "otlphttp") >= goal, "the node has a share of the load")
+            goal = node.ledger("accepted", part="otlphttp") + 10
+            wait_for(lambda node=node, goal=goal: node.ledger("accepted", part="otlphttp") >= goal, "the node has a share of the load")
     stop.set()
     client.join()
     nodes[2].administer("cluster", "decommission")

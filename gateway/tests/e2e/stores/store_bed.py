@@ -1,22 +1,18 @@
 """Sends numbered items through a gateway that is killed, and finds them in a backend's data."""
 
 import itertools
-import re
 import threading
-import time
 from functools import partial
 
 from e2e.clients.moto_server import without_credentials
 from e2e.harness import Response, free_port, http, run, wait_until
+from e2e.stores.blocks import block
+from e2e.stores.items import ITEMS, attributes, item, numbers
 
 wait_for = partial(wait_until, seconds=90, interval=0.5)
 
-ITEMS = 1200
 REQUEST_ITEMS = 20
 KILL_EVERY = 300
-SIGNALS = ("logs", "metrics", "traces")
-RETRY = 'retry_on_failure { max_interval = "200ms" }'
-START = time.time_ns()
 
 
 def call(method, url, body=None):
@@ -26,47 +22,6 @@ def call(method, url, body=None):
 
 def get(url):
     return call("GET", url)
-
-
-def block(name, *lines):
-    return "\n".join([f"{name} {{", *lines, "}\n"])
-
-
-def exporter(kind, url, *lines, label="test"):
-    return block(f'otelcol.exporter.{kind} "{label}"', *lines, RETRY, f'client {{ endpoint = "{url}" }}')
-
-
-def output(signals, *components):
-    inputs = ", ".join(f"otelcol.{component}.input" for component in components)
-    return block("output", *(f"{signal} = [{inputs}]" for signal in signals))
-
-
-def attributes(values):
-    return [{"key": key, "value": {"stringValue": value}} for key, value in values.items()]
-
-
-def item(signal, number, **values):
-    """An item that contains `item-SIGNAL-NUMBER` once."""
-    name, now = f"item-{signal}-{number}", str(START + number * 1000)
-    if signal == "logs":
-        return {"timeUnixNano": now, "body": {"stringValue": f'{name} "é"\n\\'}, "attributes": attributes(values)}
-    if signal == "metrics":
-        point = {"timeUnixNano": now, "asDouble": 1.5, "attributes": attributes({"item": name} | values)}
-        return {"name": "load", "gauge": {"dataPoints": [point]}}
-    return {
-        "traceId": "1" * 32,
-        "spanId": f"{number + 1:016x}",
-        "name": name,
-        "kind": 3,
-        "startTimeUnixNano": now,
-        "endTimeUnixNano": str(int(now) + 5000),
-        "attributes": attributes({"peer.service": "db"} | values),
-        "events": [{"name": "retry", "timeUnixNano": now}],
-    }
-
-
-def numbers(signal, text):
-    return sorted(map(int, re.findall(rf"item-{signal}-(\d+)", text)))
 
 
 class StoreBed:

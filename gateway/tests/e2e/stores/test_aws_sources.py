@@ -6,7 +6,9 @@ import time
 import pytest
 
 from e2e.clients.moto_server import MOTO, Moto
-from e2e.stores.store_bed import ITEMS, block, numbers, output, wait_for
+from e2e.stores.blocks import block, output
+from e2e.stores.items import ITEMS, numbers
+from e2e.stores.store_bed import wait_for
 
 pytestmark = pytest.mark.needs(MOTO)
 

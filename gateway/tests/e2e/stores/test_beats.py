@@ -8,16 +8,9 @@ import pytest
 from pylogbeat import ConnectionException, PyLogBeatClient
 
 from e2e.harness import free_port, run
-from e2e.stores.store_bed import (
-    ITEMS,
-    KILL_EVERY,
-    REQUEST_ITEMS,
-    StoreBed,
-    block,
-    numbers,
-    output,
-    wait_for,
-)
+from e2e.stores.blocks import block, output
+from e2e.stores.items import ITEMS, numbers
+from e2e.stores.store_bed import KILL_EVERY, REQUEST_ITEMS, StoreBed, wait_for
 
 pytestmark = pytest.mark.needs("openssl")
 

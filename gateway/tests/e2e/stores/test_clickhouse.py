@@ -7,16 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from e2e.stores.blocks import exporter, output
+from e2e.stores.items import SIGNALS, START, item, numbers
 from e2e.stores.servers import CHDB
-from e2e.stores.store_bed import (
-    SIGNALS,
-    START,
-    StoreBed,
-    exporter,
-    item,
-    numbers,
-    output,
-)
+from e2e.stores.store_bed import StoreBed
 
 pytestmark = pytest.mark.needs(CHDB)
 

@@ -8,19 +8,10 @@ from pathlib import Path
 import pytest
 
 from e2e.harness import free_port, run
+from e2e.stores.blocks import exporter, output
+from e2e.stores.items import ITEMS, SIGNALS, attributes, item, numbers
 from e2e.stores.servers import ELASTICSEARCH, ELASTICSEARCH_VERSION, JVM
-from e2e.stores.store_bed import (
-    ITEMS,
-    SIGNALS,
-    attributes,
-    call,
-    exporter,
-    get,
-    item,
-    numbers,
-    output,
-    wait_for,
-)
+from e2e.stores.store_bed import call, get, wait_for
 
 pytestmark = pytest.mark.needs("java", "unzip", ELASTICSEARCH)
 

@@ -2,7 +2,9 @@
 
 
 from e2e.harness import free_port
-from e2e.stores.store_bed import StoreBed, block, call, numbers, output
+from e2e.stores.blocks import block, output
+from e2e.stores.items import numbers
+from e2e.stores.store_bed import StoreBed, call
 
 
 class FaroBed(StoreBed):

@@ -7,16 +7,9 @@ import pytest
 
 from e2e.clients.moto_server import MOTO, Moto
 from e2e.harness import free_port, http, run
-from e2e.stores.store_bed import (
-    ITEMS,
-    KILL_EVERY,
-    REQUEST_ITEMS,
-    block,
-    call,
-    numbers,
-    output,
-    wait_for,
-)
+from e2e.stores.blocks import block, output
+from e2e.stores.items import ITEMS, numbers
+from e2e.stores.store_bed import KILL_EVERY, REQUEST_ITEMS, call, wait_for
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 DAILY = "<buffer tag,time>;timekey_use_utc true;flush_interval 0.1;</buffer>"

@@ -6,18 +6,10 @@ from functools import partial
 import pytest
 
 from e2e.harness import free_port
+from e2e.stores.blocks import exporter, output
+from e2e.stores.items import attributes, item, numbers
 from e2e.stores.servers import JVM, OPENSEARCH
-from e2e.stores.store_bed import (
-    StoreBed,
-    attributes,
-    call,
-    exporter,
-    get,
-    item,
-    numbers,
-    output,
-    wait_for,
-)
+from e2e.stores.store_bed import StoreBed, call, get, wait_for
 
 pytestmark = pytest.mark.needs(OPENSEARCH)
 
@@ -53,7 +45,7 @@ def search(url, index):
     return get(f"{url}/{index}/_search?size=10000")
 
 
-def test_an_attribute_is_the_parent_of_another(bed, url):
+def test_attribute_that_is_the_parent_of_another(bed, url):
     use(bed, url, "opensearch", "dots")
     assert bed.deliver("logs", [item("logs", 0, **{"code.function": "a", "code.function.name": "b"})]) == 0
     # A conflict between documents.
@@ -65,13 +57,13 @@ def test_duplicate_keys(bed, url):
     assert bed.deliver("logs", [item("logs", 0) | {"attributes": attributes({"a": "b"}) * 2}]) == 0
 
 
-def test_the_data_stream_in_the_none_mode(bed, url):
+def test_data_stream_in_the_none_mode(bed, url):
     use(bed, url, "elasticsearch", "", 'mapping { mode = "none" }')
     bed.deliver("logs", [item("logs", 0, **{"data_stream.dataset": "shop"})])
     assert '"Attributes.data_stream.type":"logs"' in search(url, "logs-shop-default")
 
 
-def test_a_circuit_breaker(bed, url):
+def test_circuit_breaker(bed, url):
     limit = "network.breaker.inflight_requests.limit"
     call("PUT", f"{url}/_cluster/settings", {"transient": {limit: "1kb"}})
     use(bed, url, "opensearch", "breaker")
@@ -83,7 +75,7 @@ def test_a_circuit_breaker(bed, url):
     assert numbers("logs", search(url, "breaker")) == [0]
 
 
-def test_a_late_record_for_a_closed_index(bed, url):
+def test_late_record_for_a_closed_index(bed, url):
     call("PUT", f"{url}/dated-1970")
     call("POST", f"{url}/dated-1970/_close")
     use(bed, url, "opensearch", "dated", 'logs_index_time_format = "yyyy"')

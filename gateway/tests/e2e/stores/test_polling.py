@@ -5,7 +5,8 @@ import json
 import pytest
 
 from e2e.harness import Response
-from e2e.stores.store_bed import RETRY, block, output, wait_for
+from e2e.stores.blocks import RETRY, block, output
+from e2e.stores.store_bed import wait_for
 
 
 @pytest.fixture

@@ -4,16 +4,9 @@ import json
 
 import pytest
 
-from e2e.stores.store_bed import (
-    SIGNALS,
-    StoreBed,
-    attributes,
-    block,
-    exporter,
-    item,
-    numbers,
-    output,
-)
+from e2e.stores.blocks import block, exporter, output
+from e2e.stores.items import SIGNALS, attributes, item, numbers
+from e2e.stores.store_bed import StoreBed
 
 
 @pytest.fixture

@@ -15,21 +15,10 @@ import pytest
 
 from e2e.clients.moto_server import MOTO, Moto
 from e2e.harness import free_port, http
+from e2e.stores.blocks import RETRY, block, exporter, output
+from e2e.stores.items import ITEMS, SIGNALS, START, attributes, item, numbers
 from e2e.stores.servers import DEBIAN_SERVERS, JAEGER, JVM, ZIPKIN
-from e2e.stores.store_bed import (
-    ITEMS,
-    RETRY,
-    SIGNALS,
-    START,
-    attributes,
-    block,
-    exporter,
-    get,
-    item,
-    numbers,
-    output,
-    wait_for,
-)
+from e2e.stores.store_bed import get, wait_for
 
 FILE = block('otelcol.exporter.file "test"', 'path = "out/data.json"', "rotation { max_megabytes = 1 }")
 
