@@ -98,7 +98,9 @@ class Client(StreamRequestHandler):
             case 0x01 | 0x03:
                 # The query text arrives directly or as a procedure argument.
                 name = next((query for query in (*RESPONSES, "wrong") if wide(query) in body), "")
-                return error_response("Invalid object name.") if name == "wrong" else RESPONSES.get(name, table(numbers("n", [1])))
+                if name == "wrong":
+                    return error_response("Invalid object name.")
+                return RESPONSES.get(name, table(numbers("n", [1])))
         raise AssertionError(f"a message of the kind {kind}")
 
     def send(self, message: bytes) -> None:

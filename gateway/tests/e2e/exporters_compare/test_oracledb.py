@@ -1,6 +1,6 @@
 """The `oracledb` exporter reports the tables of a mock Oracle Database, and isolates failing databases.
 
-With ORACLEDB_EXPORTER, the absolute path of oracle-db-appdev-monitoring built with the tag goora, it also compares them.
+ORACLEDB_EXPORTER adds a comparison. It is the absolute path of oracle-db-appdev-monitoring, built with the tag goora.
 """
 
 import json
@@ -149,7 +149,8 @@ def test_oracledb_isolates_a_hanging_query_and_failed_logins(testbed, server):
     address = server.address
     logins = [("good", address, PASSWORD), ("denied", address, "wrong"), ("unknown", f"{address}x", PASSWORD)]
     blocks = "".join(
-        f'database {{\nname = "{name}"\nconnection_string = "{text}"\nusername = "{USER}"\npassword = "{password}"\n}}\n'
+        f'database {{\nname = "{name}"\nconnection_string = "{text}"\n'
+        f'username = "{USER}"\npassword = "{password}"\n}}\n'
         for name, text, password in logins
     )
     ours = start_builtin(testbed, "oracledb", {"custom_metrics": [str(custom)]}, blocks)

@@ -141,8 +141,7 @@ AUTHS = {
     "v1": {"version": 1, "community": "secret"},
     "v2": {"version": 2, "community": "secret"},
     "signed": user_auth("MD5", "authNoPriv"),
-    **{auth: user_auth(auth, "authPriv", priv_protocol=priv, priv_password=PRIV_PASSWORD) for auth, _, priv, _ in USERS},
-}
+} | {auth: user_auth(auth, "authPriv", priv_protocol=priv, priv_password=PRIV_PASSWORD) for auth, _, priv, _ in USERS}
 
 
 def start_agent(testbed):
