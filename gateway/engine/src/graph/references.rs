@@ -1,6 +1,6 @@
 //! Follows the references between planned nodes, for the lints and for default routing.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::{
     module::join,
