@@ -55,7 +55,7 @@ use self::{
 };
 use crate::{
     batch::{
-        QueueKey, Signal, Tenant, TenantLabels, dead_letters_of,
+        QueueKey, QueueKind, Signal, Tenant, TenantLabels,
         shared_log::{SharedLogSlot, UnreadData},
     },
     boxed,
@@ -286,7 +286,7 @@ impl Ledger {
 
             // These are the only counts of parked items, so a crash should not lose them. If the
             // write fails, the next commit includes them.
-            if crate::batch::QueueLocation::from_queue_name(&name).is_bypassed() {
+            if QueueKind::parse(&name).location().is_bypassed() {
                 let _ = wal.sync_progress();
             }
             Some(())
@@ -563,7 +563,7 @@ impl LedgerState {
         let queues = self.wal.get().into_iter().flat_map(wal::Wal::iter_queues);
         let mut letters: BTreeMap<String, Vec<wal::QueueStats>> = BTreeMap::new();
         for stats in queues {
-            if let Some(component) = dead_letters_of(&stats.name) {
+            if let Some(component) = QueueKind::parse(&stats.name).dead_letter_destination() {
                 letters.entry(component.to_owned()).or_default().push(stats);
             }
         }

@@ -46,7 +46,7 @@ pub use shutdown::{DrainLimits, ShutdownState};
 pub use state_budget::StateBudget;
 
 use crate::{
-    batch::MemoryBudget,
+    batch::{MemoryBudget, QueueKind},
     cluster::ClusterNode,
     ledger::Ledger,
     net::{AdminAuth, ListenerRegistry},
@@ -210,7 +210,9 @@ impl Services {
         self.shared.ledger.follow(wal.clone());
         self.shared.tenants.follow(wal.clone());
         limit_stored_dead_letters(&wal);
-        let revisions = wal.queue_names(crate::batch::is_revisions_name);
+        let is_revisions =
+            |name: &str| matches!(QueueKind::parse(name), QueueKind::Revisions { .. });
+        let revisions = wal.queue_names(is_revisions);
         for queue in revisions.iter().filter_map(|name| wal.find_queue(name)) {
             queue.mark_as_state();
         }

@@ -13,10 +13,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use engine::{
-    batch::{
-        QueueKey, QueueLocation, Signal, Tenant, component_of, dead_letters_of,
-        parse_dead_letters_name,
-    },
+    batch::{QueueKey, QueueKind, QueueLocation, Signal, Tenant, component_of},
     delivery::DeadLetters,
 };
 use kafka::{PartitionId, consumer::ConsumedRecord, producer::ProducerMessage};
@@ -113,18 +110,14 @@ impl<'a> HeldReplica<'a> {
 
     /// The local queues of this kind whose destination a filter selects.
     fn queue_names(&self, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
-        self.reader
-            .log
-            .ctx
-            .services()
-            .wal()
-            .queue_names(|name| match self.kind {
-                HeldKind::Parked => {
-                    QueueLocation::from_queue_name(name).is_bypassed()
-                        && QueueKey::parse(name).is_some_and(|(owner, _)| is_selected(owner))
-                }
-                HeldKind::DeadLetters => dead_letters_of(name).is_some_and(&is_selected),
-            })
+        self.reader.log.ctx.services().wal().queue_names(|name| {
+            let kind = QueueKind::parse(name);
+            let is_held = match self.kind {
+                HeldKind::Parked => kind.location().is_bypassed(),
+                HeldKind::DeadLetters => kind.is_dead_letters(),
+            };
+            is_held && kind.owner().is_some_and(&is_selected)
+        })
     }
 
     /// Scans the local queues, and returns the records to pass to [`Self::delete_finished`].
@@ -458,13 +451,14 @@ fn encode_record(
     id: u64,
     record: &wal::Record,
 ) -> Option<(i32, Vec<ProducerMessage>)> {
-    let key = match parse_dead_letters_name(queue) {
+    let kind = QueueKind::parse(queue);
+    let key = match kind {
         // A letter has its signal in its attributes.
-        Some((tenant, _)) => QueueKey {
+        QueueKind::DeadLetters { tenant, .. } => QueueKey {
             signal: Signal::Logs,
             tenant: Tenant::new(tenant).ok()?,
         },
-        None => QueueKey::parse(queue)?.1,
+        _ => kind.owner_and_key()?.1,
     };
     let partition = match CopyOrigin::read(record) {
         Some(origin) => origin.partition,
@@ -480,7 +474,7 @@ fn encode_record(
     let mut envelope = Envelope::new(reader.family, &key, record);
     envelope.held = Some(HeldPlacement {
         partition,
-        level: QueueLocation::from_queue_name(queue).stored_level(),
+        level: kind.location().stored_level(),
         accepted_at: unix_milliseconds(record.accepted_at),
     });
     let Some(mut messages) =

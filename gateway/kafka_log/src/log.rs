@@ -7,7 +7,7 @@ use std::{
 };
 
 use engine::{
-    batch::{QueueKey, QueueLocation, Refusal, StagedWrites, component_of},
+    batch::{QueueKey, QueueKind, QueueLocation, Refusal, StagedWrites, component_of},
     delivery::{PayloadFamily, exporter_type},
     graph::{ComponentContext, Health},
     services::{BackendAccount, BacklogFence, SharedEndpoint, SharedLog, UnreadData},
@@ -176,8 +176,10 @@ impl KafkaLog {
 
     /// The topic whose reader fills a local queue.
     fn source_of(&self, queue: &str) -> Option<(Arc<LogTopic>, QueueHash)> {
-        let (owner, key) = QueueKey::parse(queue)
-            .filter(|_| QueueLocation::from_queue_name(queue) == QueueLocation::First)?;
+        let kind = QueueKind::parse(queue);
+        let (owner, key) = kind
+            .owner_and_key()
+            .filter(|_| kind.location() == QueueLocation::First)?;
         Some((
             self.sources.lock().get(owner)?.clone(),
             QueueHash::from_key(&key),

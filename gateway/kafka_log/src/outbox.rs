@@ -5,7 +5,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{QueueKey, QueueLocation},
+    batch::{QueueKey, QueueKind, QueueLocation},
     delivery::{PayloadFamily, PeerOutboxes},
 };
 use tokio::{
@@ -99,7 +99,7 @@ pub(crate) async fn write_outboxes(log: Arc<KafkaLog>, stop: CancellationToken) 
     {
         while tasks.try_join_next().is_some() {}
         running.retain(|_, task| !task.is_finished());
-        let is_outbox = |name: &str| QueueLocation::from_queue_name(name) == QueueLocation::OUTBOX;
+        let is_outbox = |name: &str| QueueKind::parse(name).location() == QueueLocation::OUTBOX;
         for name in services.wal().queue_names(is_outbox) {
             if !running.contains_key(&name)
                 && let Some(writer) = OutboxWriter::new(&log, &name, &stop)

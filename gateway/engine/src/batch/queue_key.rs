@@ -1,6 +1,151 @@
-//! The names of a destination's queues in the WAL.
+//! The names of the queues in the WAL. They are stored, and sent to other nodes, so they never change.
 
 use super::{Signal, Tenant};
+
+/// What a queue holds, parsed from its name.
+///
+/// | Kind | Stored name |
+/// |---|---|
+/// | Data, first queue | `OWNER/SIGNAL/TENANT` |
+/// | Data, second queue | `second-queue/OWNER/SIGNAL/TENANT` |
+/// | Data, inherited | `inherited-queue/ID/OWNER/SIGNAL/TENANT`, with 16 hexadecimal digits |
+/// | Data, parked | `parked-queue/LEVEL/OWNER/SIGNAL/TENANT` |
+/// | Data, waiting | Like a parked queue, with 2³² plus the epoch as its level |
+/// | Dead letters | `dead-letters/@TENANT/DESTINATION`, or `dead-letters/DESTINATION` |
+/// | Capped dead letters | `dead-letters/@TENANT[capped]/DESTINATION` |
+/// | Journal | `journal/COMPONENT:TENANT` |
+/// | Revisions | `revisions:KEY` |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueKind<'a> {
+    /// Data for a destination, or the input of a stateful component. [`exporter_type`] tells them
+    /// apart.
+    Data {
+        /// The name of the destination, or the ID of the component.
+        owner: &'a str,
+        /// The signal.
+        signal: Signal,
+        /// The tenant's name, which is not validated.
+        tenant: &'a str,
+        /// Which of the queues of that signal and tenant it is.
+        location: QueueLocation,
+    },
+    /// Data that a backend has rejected permanently.
+    DeadLetters {
+        /// The name of the destination.
+        destination: &'a str,
+        /// The tenant's name. If it is empty, the queue can hold letters of any tenant.
+        tenant: &'a str,
+        /// Whether only the newest letters are kept.
+        is_capped: bool,
+    },
+    /// The state that a stateful component has saved for a tenant.
+    Journal {
+        /// The ID of the component.
+        component: &'a str,
+        /// The tenant's name.
+        tenant: &'a str,
+    },
+    /// The configuration texts that are stored for a component.
+    Revisions {
+        /// The ID of the component, which a suffix may follow.
+        key: &'a str,
+    },
+    /// A name that this version does not write.
+    Unknown,
+}
+
+impl<'a> QueueKind<'a> {
+    /// Parses the name of a queue. It does not allocate, so it can filter the names of all queues.
+    pub fn parse(name: &'a str) -> Self {
+        let kind = if let Some(rest) = name.strip_prefix(DEAD_LETTERS) {
+            Self::parse_dead_letters(rest)
+        } else if let Some(rest) = name.strip_prefix(JOURNAL) {
+            // No component ID contains a colon.
+            rest.split_once(':')
+                .map(|(component, tenant)| Self::Journal { component, tenant })
+        } else if let Some(key) = name.strip_prefix(REVISIONS) {
+            Some(Self::Revisions { key })
+        } else {
+            Self::parse_data(name)
+        };
+        kind.unwrap_or(Self::Unknown)
+    }
+
+    fn parse_data(name: &'a str) -> Option<Self> {
+        let (location, rest) = QueueLocation::split(name);
+        let (rest, tenant) = rest.rsplit_once('/')?;
+        let (owner, signal) = rest.rsplit_once('/')?;
+        Some(Self::Data {
+            owner,
+            signal: signal.parse().ok()?,
+            tenant,
+            location,
+        })
+    }
+
+    fn parse_dead_letters(rest: &'a str) -> Option<Self> {
+        let (tenant, destination) = match rest.strip_prefix('@') {
+            Some(rest) => rest.split_once('/')?,
+            None => ("", rest),
+        };
+        let capped_tenant = tenant.strip_suffix(CAPPED);
+        Some(Self::DeadLetters {
+            destination,
+            tenant: capped_tenant.unwrap_or(tenant),
+            is_capped: capped_tenant.is_some(),
+        })
+    }
+
+    /// The owner and key of a data queue with a valid tenant.
+    pub fn owner_and_key(self) -> Option<(&'a str, QueueKey)> {
+        let Self::Data {
+            owner,
+            signal,
+            tenant,
+            ..
+        } = self
+        else {
+            return None;
+        };
+        let tenant = Tenant::new(tenant).ok()?;
+        Some((owner, QueueKey { signal, tenant }))
+    }
+
+    /// The destination or stateful component whose data or dead letters the queue holds.
+    pub fn owner(self) -> Option<&'a str> {
+        self.dead_letter_destination()
+            .or_else(|| Some(self.owner_and_key()?.0))
+    }
+
+    /// The location of a data queue. Any other queue has no counterparts, and counts as first.
+    pub fn location(self) -> QueueLocation {
+        match self {
+            Self::Data { location, .. } => location,
+            _ => QueueLocation::First,
+        }
+    }
+
+    /// Whether the queue holds dead letters, with or without a cap.
+    pub fn is_dead_letters(self) -> bool {
+        matches!(self, Self::DeadLetters { .. })
+    }
+
+    /// The destination of a queue of dead letters.
+    pub fn dead_letter_destination(self) -> Option<&'a str> {
+        match self {
+            Self::DeadLetters { destination, .. } => Some(destination),
+            _ => None,
+        }
+    }
+
+    /// The tenant's name, if the queue is a journal of the component with this ID.
+    pub fn journal_tenant(self, id: &str) -> Option<&'a str> {
+        match self {
+            Self::Journal { component, tenant } if component == id => Some(tenant),
+            _ => None,
+        }
+    }
+}
 
 /// Identifies a queue within a destination. Each combination of signal and tenant has its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,11 +177,6 @@ impl QueueLocation {
     /// The queue for data that has yet to be written to a shared log. It is an inherited queue, so a
     /// node without such a log delivers it before newer data.
     pub const OUTBOX: Self = Self::Inherited(u64::MAX);
-
-    /// The location of the queue with this name.
-    pub fn from_queue_name(name: &str) -> Self {
-        Self::split(name).0
-    }
 
     /// Splits a queue's name into its location and the rest.
     fn split(name: &str) -> (Self, &str) {
@@ -146,19 +286,9 @@ impl QueueKey {
         .concat()
     }
 
-    /// Parses the name of a queue in any location into its component and key.
+    /// The [owner and key](QueueKind::owner_and_key) of the data queue with this name, in any location.
     pub fn parse(name: &str) -> Option<(&str, Self)> {
-        let (_, name) = QueueLocation::split(name);
-        let (rest, tenant) = name.rsplit_once('/')?;
-        let (component, signal) = rest.rsplit_once('/')?;
-        let tenant = Tenant::new(tenant).ok()?;
-        Some((
-            component,
-            Self {
-                signal: signal.parse().ok()?,
-                tenant,
-            },
-        ))
+        QueueKind::parse(name).owner_and_key()
     }
 }
 
@@ -228,40 +358,12 @@ pub fn capped_letters_name(component: &str, tenant: &str) -> String {
     format!("{DEAD_LETTERS}@{tenant}{CAPPED}/{component}")
 }
 
-/// Whether this is the name of a queue of capped letters.
-pub fn has_capped_letters(name: &str) -> bool {
-    split_dead_letters_name(name).is_some_and(|(tenant, _)| tenant.ends_with(CAPPED))
-}
-
-/// Returns the tenant and the component of a dead-letter queue. A queue without a tenant can hold
-/// letters of any tenant.
-pub fn parse_dead_letters_name(name: &str) -> Option<(&str, &str)> {
-    let (tenant, component) = split_dead_letters_name(name)?;
-    Some((tenant.strip_suffix(CAPPED).unwrap_or(tenant), component))
-}
-
-fn split_dead_letters_name(name: &str) -> Option<(&str, &str)> {
-    let name = name.strip_prefix(DEAD_LETTERS)?;
-    name.strip_prefix('@')
-        .map_or(Some(("", name)), |rest| rest.split_once('/'))
-}
-
-/// Returns the component of a dead-letter queue.
-pub fn dead_letters_of(name: &str) -> Option<&str> {
-    parse_dead_letters_name(name).map(|(_, component)| component)
-}
-
 /// The name prefix of the queues that hold the texts of revisions.
 const REVISIONS: &str = "revisions:";
 
 /// Returns the name of the queue with the texts of a component's revisions.
 pub(crate) fn revisions_name(component: &str) -> String {
     format!("{REVISIONS}{component}")
-}
-
-/// Whether a queue holds the texts of revisions.
-pub(crate) fn is_revisions_name(name: &str) -> bool {
-    name.starts_with(REVISIONS)
 }
 
 /// The name prefix of journals.
@@ -272,13 +374,6 @@ impl QueueKey {
     /// own queues.
     pub fn journal_name(&self, component: &str) -> String {
         format!("{JOURNAL}{component}:{}", self.tenant)
-    }
-
-    /// Returns the tenant's name if `name` is that of a journal of `component`.
-    pub fn journal_tenant<'a>(name: &'a str, component: &str) -> Option<&'a str> {
-        name.strip_prefix(JOURNAL)?
-            .strip_prefix(component)?
-            .strip_prefix(':')
     }
 }
 
@@ -305,46 +400,104 @@ mod tests {
         assert!(QueueKey::parse("nothing").is_none());
     }
 
-    #[test]
-    fn bypassed_queues_keep_their_stored_names() {
-        let key = QueueKey {
+    const OWNER: &str = "module.x/otelcol.exporter.otlp.y";
+
+    fn metrics_key(tenant: &str) -> QueueKey {
+        QueueKey {
             signal: Signal::Metrics,
-            tenant: Tenant::default(),
-        };
-        for (location, name) in [
-            (QueueLocation::Parked(2), "parked-queue/2/x/metrics/"),
-            (
-                QueueLocation::Waiting(7),
-                "parked-queue/4294967303/x/metrics/",
-            ),
-        ] {
-            assert_eq!(key.queue_name("x", location), name);
-            assert_eq!(QueueLocation::from_queue_name(name), location);
+            tenant: Tenant::new(tenant).unwrap(),
         }
     }
 
     #[test]
-    fn dead_letters_and_journals_are_not_delivery_queues() {
-        for component in [
-            "otelcol.exporter.otlp.y",
-            "module.x/otelcol.exporter.otlp.y",
+    fn data_queues_keep_their_stored_names() {
+        for (location, prefix) in [
+            (QueueLocation::First, ""),
+            (QueueLocation::Second, "second-queue/"),
+            (
+                QueueLocation::Inherited(0xab),
+                "inherited-queue/00000000000000ab/",
+            ),
+            (QueueLocation::OUTBOX, "inherited-queue/ffffffffffffffff/"),
+            (QueueLocation::Parked(2), "parked-queue/2/"),
+            (QueueLocation::Waiting(7), "parked-queue/4294967303/"),
         ] {
-            for tenant in ["", "logs"] {
-                let name = dead_letters_name(component, tenant);
-                assert_eq!(parse_dead_letters_name(&name), Some((tenant, component)));
-                let capped = capped_letters_name(component, tenant);
-                assert_eq!(parse_dead_letters_name(&capped), Some((tenant, component)));
-                assert!(has_capped_letters(&capped) && !has_capped_letters(&name));
-                assert!(Tenant::new(&format!("{tenant}{CAPPED}")).is_err());
-                assert!(QueueKey::parse(&name).is_none(), "{name}");
+            for tenant in ["", "a"] {
+                let name = format!("{prefix}{OWNER}/metrics/{tenant}");
+                assert_eq!(metrics_key(tenant).queue_name(OWNER, location), name);
+
+                let kind = QueueKind::parse(&name);
+                assert_eq!(kind.location(), location);
+                assert_eq!(kind.owner(), Some(OWNER));
+                assert_eq!(kind.owner_and_key(), Some((OWNER, metrics_key(tenant))));
+                assert!(!kind.is_dead_letters());
             }
-            let key = QueueKey {
-                signal: Signal::Traces,
-                tenant: Tenant::new("a").unwrap(),
-            };
-            let journal = key.journal_name(component);
-            assert!(QueueKey::parse(&journal).is_none(), "{journal}");
         }
-        assert_eq!(dead_letters_of("otelcol.exporter.otlp.y/logs/a"), None);
+    }
+
+    #[test]
+    fn other_queues_keep_their_stored_names() {
+        let id = "m.x/a.b";
+        let letters = |tenant, is_capped| QueueKind::DeadLetters {
+            destination: id,
+            tenant,
+            is_capped,
+        };
+        let journal = |tenant| QueueKind::Journal {
+            component: id,
+            tenant,
+        };
+        for (name, stored, kind) in [
+            (
+                dead_letters_name(id, ""),
+                "dead-letters/m.x/a.b",
+                letters("", false),
+            ),
+            (
+                dead_letters_name(id, "logs"),
+                "dead-letters/@logs/m.x/a.b",
+                letters("logs", false),
+            ),
+            (
+                capped_letters_name(id, ""),
+                "dead-letters/@[capped]/m.x/a.b",
+                letters("", true),
+            ),
+            (
+                capped_letters_name(id, "a"),
+                "dead-letters/@a[capped]/m.x/a.b",
+                letters("a", true),
+            ),
+            (
+                metrics_key("").journal_name(id),
+                "journal/m.x/a.b:",
+                journal(""),
+            ),
+            (
+                metrics_key("a").journal_name(id),
+                "journal/m.x/a.b:a",
+                journal("a"),
+            ),
+            (
+                revisions_name(id),
+                "revisions:m.x/a.b",
+                QueueKind::Revisions { key: id },
+            ),
+        ] {
+            assert_eq!(name, stored);
+            assert_eq!(QueueKind::parse(stored), kind);
+            assert_eq!(kind.location(), QueueLocation::First);
+            assert_eq!(QueueKey::parse(stored), None);
+        }
+        assert!(Tenant::new(CAPPED).is_err());
+        assert_eq!(journal("a").journal_tenant(id), Some("a"));
+        assert_eq!(journal("a").journal_tenant("m.x/a"), None);
+    }
+
+    #[test]
+    fn malformed_names_are_unknown() {
+        for name in ["", "a.b", "a.b/events/t", "dead-letters/@t", "journal/a.b"] {
+            assert_eq!(QueueKind::parse(name), QueueKind::Unknown, "{name}");
+        }
     }
 }

@@ -12,8 +12,7 @@ use std::{
 
 use crate::{
     batch::{
-        QueueKey, QueueLocation, capped_letters_name, component_of, dead_letters_name,
-        dead_letters_of, has_capped_letters, parse_dead_letters_name, set_aside_from,
+        QueueKind, capped_letters_name, component_of, dead_letters_name, set_aside_from,
         set_aside_name,
     },
     services::{BackendAccount, limit_dead_letters},
@@ -175,7 +174,8 @@ pub(super) fn record_account(
 pub fn prepare_adoption(source: &wal::Wal, target: &wal::Wal) -> Result<(), wal::Error> {
     let owners_with_data = || -> BTreeSet<String> {
         let queues = source.iter_queues().filter(|stats| stats.records > 0);
-        let owners = queues.filter_map(|stats| owner_of(&stats.name).map(str::to_owned));
+        let owners =
+            queues.filter_map(|stats| QueueKind::parse(&stats.name).owner().map(str::to_owned));
         owners.collect()
     };
     for owner in owners_with_data() {
@@ -226,7 +226,7 @@ fn remove_earlier_accounts(
 
 /// The names of a destination's queues, including those of its dead letters.
 fn queues_of(wal: &wal::Wal, destination: &str) -> Vec<String> {
-    wal.queue_names(|queue| owner_of(queue) == Some(destination))
+    wal.queue_names(|queue| QueueKind::parse(queue).owner() == Some(destination))
 }
 
 /// When the oldest pending record was accepted, or [`CURRENT`] if there is none.
@@ -246,19 +246,15 @@ fn unix_millis(time: SystemTime) -> u64 {
     u64::try_from(elapsed.as_millis()).unwrap_or(CURRENT)
 }
 
-/// The destination whose data or dead letters a queue holds.
-fn owner_of(queue: &str) -> Option<&str> {
-    dead_letters_of(queue).or_else(|| Some(QueueKey::parse(queue)?.0))
-}
-
 /// The name that a queue has under another owner.
 fn name_under(queue: &str, owner: &str) -> Option<String> {
-    Some(match parse_dead_letters_name(queue) {
-        Some((tenant, _)) if has_capped_letters(queue) => capped_letters_name(owner, tenant),
-        Some((tenant, _)) => dead_letters_name(owner, tenant),
-        None => {
-            let (_, key) = QueueKey::parse(queue)?;
-            key.queue_name(owner, QueueLocation::from_queue_name(queue))
-        }
+    Some(match QueueKind::parse(queue) {
+        QueueKind::DeadLetters {
+            tenant,
+            is_capped: true,
+            ..
+        } => capped_letters_name(owner, tenant),
+        QueueKind::DeadLetters { tenant, .. } => dead_letters_name(owner, tenant),
+        kind => kind.owner_and_key()?.1.queue_name(owner, kind.location()),
     })
 }

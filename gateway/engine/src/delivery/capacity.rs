@@ -21,7 +21,7 @@ use protos::loki;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::{QueueSettings, QueueSize, pair::QueuePair, record};
-use crate::batch::{QueueKey, QueueLocation};
+use crate::batch::{QueueKey, QueueKind, QueueLocation};
 
 /// The bytes that one measurement reads while clients wait. Records beyond them do not count until
 /// a later one has read them.
@@ -246,7 +246,7 @@ impl CapacityMeter {
         // Inherited data was admitted under the limits of another node. Setting the limits fails only
         // for a queue that was removed.
         state.queues.retain(|name, metered| {
-            QueueLocation::from_queue_name(name).is_inherited()
+            QueueKind::parse(name).location().is_inherited()
                 || metered.queue.set_limits(limits).is_ok()
         });
 

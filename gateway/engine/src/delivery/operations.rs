@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     batch::{
-        QueueKey, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant, component_of,
-        exporter_type,
+        QueueKey, QueueKind, QueueLocation, RequestMetadata, Signal, StagedWrites, Tenant,
+        component_of, exporter_type,
     },
     boxed,
     cluster::unix_milliseconds,
@@ -188,14 +188,16 @@ impl QueueAdmin {
         let queues = self.services.wal().queues().into_iter();
         let queues = queues.filter(|stats| {
             selector.parked.is_none_or(|parked| {
-                let location = QueueLocation::from_queue_name(&stats.name);
+                let location = QueueKind::parse(&stats.name).location();
                 parked == location.is_parked() && !location.is_waiting()
             })
         });
 
         let selected = queues.filter_map(|listed| {
             let name = listed.name.as_str();
-            let (destination, key) = QueueKey::parse(name)
+            let kind = QueueKind::parse(name);
+            let (destination, key) = kind
+                .owner_and_key()
                 .filter(|(destination, key)| selector.matches(destination, key))?;
             let queue = self.services.wal().find_queue(name)?;
             // The amounts are read after the end, so that they include every record before it.
@@ -210,7 +212,7 @@ impl QueueAdmin {
             Some(QueueContents {
                 destination: destination.to_owned(),
                 key,
-                locations: vec![QueueLocation::from_queue_name(name)],
+                locations: vec![kind.location()],
                 stats,
                 end,
                 planned,
@@ -494,7 +496,7 @@ impl QueueAdmin {
             .collect();
         queues.sort_by_cached_key(|queue| {
             (
-                std::cmp::Reverse(QueueLocation::from_queue_name(queue.name()).depth()),
+                std::cmp::Reverse(QueueKind::parse(queue.name()).location().depth()),
                 queue.oldest(),
             )
         });

@@ -32,7 +32,7 @@ use super::{
     settings::{CatchUp, QueueSettings},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation, log_times::oldest_line},
+    batch::{QueueKey, QueueKind, QueueLocation, log_times::oldest_line},
     cluster::LOGS_BEHIND_MAX,
     graph::ComponentContext,
     services::QueueCharge,
@@ -312,7 +312,7 @@ impl QueuePair {
         // This reads the statistics of every tenant's queues, so it must not be repeated.
         if !self.has_listed_parked.load(Ordering::Relaxed) {
             for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
-                let location = QueueLocation::from_queue_name(&stats.name);
+                let location = QueueKind::parse(&stats.name).location();
                 if location.is_bypassed()
                     && stats.name == self.key.queue_name(&self.component, location)
                 {

@@ -340,10 +340,11 @@ impl QueueSender {
         let name = self.name();
         let mut additional: Vec<(PairKey, batch::QueueLocation)> = Vec::new();
         for stats in wal.iter_queues() {
-            let Some((owner, key)) = QueueKey::parse(&stats.name) else {
+            let kind = batch::QueueKind::parse(&stats.name);
+            let Some((owner, key)) = kind.owner_and_key() else {
                 continue;
             };
-            let location = batch::QueueLocation::from_queue_name(&stats.name);
+            let location = kind.location();
             if location == batch::QueueLocation::OUTBOX
                 && *owner == *name
                 && self.ctx.services().shared_log().reads_outboxes()

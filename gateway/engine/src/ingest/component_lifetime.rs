@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    batch::{QueueKey, component_of, dead_letters_of, revisions_name},
+    batch::{QueueKey, QueueKind, component_of, revisions_name},
     cluster::BLOCK_HASH,
     delivery::{earlier_account_owner, endpoint_history_owner},
     ledger::ledger_counter_owner,
@@ -109,9 +109,7 @@ impl Services {
 
         for stats in self.wal().iter_queues() {
             let name = &stats.name;
-            let Some(destination) =
-                dead_letters_of(name).or_else(|| Some(QueueKey::parse(name)?.0))
-            else {
+            let Some(destination) = QueueKind::parse(name).owner() else {
                 continue;
             };
             update(destination, &|leftovers| {
@@ -191,7 +189,7 @@ impl Services {
             }
             // The successor of an endpoint keeps reading its empty queues.
             let _stopped = self.queues().lock_of(name).preempt().await;
-            if dead_letters_of(name).is_some() {
+            if QueueKind::parse(name).is_dead_letters() {
                 let (wal, name) = (self.wal().clone(), name.clone());
                 let removed = wal::spawn_blocking(move || wal.remove_unused_queue(&name)).await;
                 if !matches!(removed, Ok(Ok(Some(_)))) {

@@ -16,8 +16,9 @@ use super::dedup;
 use crate::{
     batch::{
         Batch, CommitEffects, CommitTurn, Consumer, DroppedItems, OnFull, Payload, QueueKey,
-        QueueLocation, ReceivedData, Refusal, RefusalCause, RefusalKind, Signal, SignalUsage,
-        StagedWrites, Tenant, TenantAssignments, copy_marks, unmarked_attributes, wait_for_turns,
+        QueueKind, QueueLocation, ReceivedData, Refusal, RefusalCause, RefusalKind, Signal,
+        SignalUsage, StagedWrites, Tenant, TenantAssignments, copy_marks, unmarked_attributes,
+        wait_for_turns,
     },
     delivery::{batch_of, compress_records, is_compressible},
     graph::{ComponentContext, ComponentPort, ReloadGate, StateList, TotalFailure, track_drops},
@@ -639,7 +640,7 @@ impl Intake {
                 }
                 // An idle queue can be removed between its selection and the commit.
                 Err(wal::CommitError::QueueRemoved { queue }) if !reopened.contains(&queue) => {
-                    if QueueLocation::from_queue_name(&queue) == QueueLocation::OUTBOX {
+                    if QueueKind::parse(&queue).location() == QueueLocation::OUTBOX {
                         self.prepare_appends(&mut staged, verbatim.as_ref()).await?;
                     } else if self.backpressure == Backpressure::Skip {
                         self.reopen_queue(&mut staged, &queue).await?;

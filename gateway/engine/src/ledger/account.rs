@@ -15,7 +15,7 @@ use super::{
     lag::tracked_age,
     rates::DeliveredTotals,
 };
-use crate::batch::{QueueKey, QueueLocation, Signal, Tenant, shared_log::UnreadData};
+use crate::batch::{QueueKey, QueueKind, QueueLocation, Signal, Tenant, shared_log::UnreadData};
 
 /// The outcomes of the items that a component received.
 #[derive(Clone, Debug, PartialEq)]
@@ -180,7 +180,7 @@ impl Ledger {
                 self.shared
                     .add_awaited_members(&mut awaited, labels, &stats.name);
                 if tracked_age(stats.oldest).is_some()
-                    && !QueueLocation::from_queue_name(&stats.name).is_parked()
+                    && !QueueKind::parse(&stats.name).location().is_parked()
                 {
                     let oldest = oldest_unparked
                         .entry(labels.clone())

@@ -8,7 +8,7 @@ use prometheus_client::{
 };
 
 use super::{LedgerState, QueueLabels, RetryableFailure};
-use crate::batch::{QueueKey, QueueLocation};
+use crate::batch::{QueueKind, QueueLocation};
 
 /// Queued data that is retried separately, because the backend keeps failing on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl LedgerState {
         labels: &QueueLabels,
         stats: &wal::QueueStats,
     ) {
-        if stats.items > 0 && QueueLocation::from_queue_name(&stats.name).is_parked() {
+        if stats.items > 0 && QueueKind::parse(&stats.name).location().is_parked() {
             let parked = accounts.entry(labels.clone()).or_default();
             parked.items += stats.items;
             if parked.failure.is_none() {
@@ -61,8 +61,9 @@ impl LedgerState {
     ) -> fmt::Result {
         let mut parked_items: BTreeMap<QueueLabels, u64> = BTreeMap::new();
         for stats in self.wal.get().into_iter().flat_map(wal::Wal::iter_queues) {
-            if is_selected(QueueLocation::from_queue_name(&stats.name))
-                && let Some((component, key)) = QueueKey::parse(&stats.name)
+            let kind = QueueKind::parse(&stats.name);
+            if is_selected(kind.location())
+                && let Some((component, key)) = kind.owner_and_key()
             {
                 let labels = QueueLabels {
                     component: component.to_owned(),

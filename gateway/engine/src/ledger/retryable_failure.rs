@@ -5,7 +5,7 @@ use std::{collections::HashMap, time::SystemTime};
 use parking_lot::Mutex;
 
 use super::Ledger;
-use crate::batch::{QueueKey, QueueLocation};
+use crate::batch::{QueueKind, QueueLocation};
 
 /// The failure that is delaying a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,14 +37,15 @@ impl RetryableFailures {
 /// The inherited queues of a signal and tenant share one entry, so that it can be found by name, and
 /// so do the waiting queues.
 fn failure_key(queue: &str) -> String {
-    let shared = match QueueLocation::from_queue_name(queue) {
+    let kind = QueueKind::parse(queue);
+    let shared = match kind.location() {
         QueueLocation::Inherited(_) => QueueLocation::Inherited(0),
         QueueLocation::Waiting(_) => QueueLocation::Waiting(0),
         QueueLocation::First | QueueLocation::Second | QueueLocation::Parked(_) => {
             return queue.to_owned();
         }
     };
-    match QueueKey::parse(queue) {
+    match kind.owner_and_key() {
         Some((owner, key)) => key.queue_name(owner, shared),
         None => queue.to_owned(),
     }

@@ -1,15 +1,20 @@
 //! Applies the WAL's limits to the queues that hold dead letters.
 
-use crate::batch::{dead_letters_of, has_capped_letters};
+use crate::batch::QueueKind;
 
 /// Makes a queue of dead letters yield its unprotected part to live data, and applies the cap
 /// if its name has one.
 pub(crate) fn limit_dead_letters(queue: &wal::Queue) {
-    let Some(destination) = dead_letters_of(queue.name()) else {
+    let QueueKind::DeadLetters {
+        destination,
+        is_capped,
+        ..
+    } = QueueKind::parse(queue.name())
+    else {
         return;
     };
     let pool = wal::Pool::Destination(destination.into());
-    if has_capped_letters(queue.name()) {
+    if is_capped {
         queue.make_capped(pool);
     } else {
         queue.make_expendable(pool);
@@ -18,7 +23,7 @@ pub(crate) fn limit_dead_letters(queue: &wal::Queue) {
 
 /// Applies the limits to the letters of an earlier run.
 pub(crate) fn limit_stored_dead_letters(wal: &wal::Wal) {
-    for name in wal.queue_names(|name| dead_letters_of(name).is_some()) {
+    for name in wal.queue_names(|name| QueueKind::parse(name).is_dead_letters()) {
         if let Some(queue) = wal.find_queue(&name) {
             limit_dead_letters(&queue);
         }

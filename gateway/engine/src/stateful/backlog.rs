@@ -23,8 +23,8 @@ use self::recent::RecentRequests;
 use super::waiting_input::WaitingInput;
 use crate::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, QueueKey, QueueLocation, QueueRole, Refusal,
-        Signal, StagedWrites, Tenant,
+        Batch, BatchContext, ConsumeFuture, Consumer, QueueKey, QueueKind, QueueLocation,
+        QueueRole, Refusal, Signal, StagedWrites, Tenant,
     },
     boxed,
     delivery::{
@@ -301,7 +301,9 @@ impl InputBacklog {
             }
         }
         for name in &names {
-            if QueueKey::journal_tenant(name, id).is_some_and(|tenant| !tenants.contains(tenant))
+            if QueueKind::parse(name)
+                .journal_tenant(id)
+                .is_some_and(|tenant| !tenants.contains(tenant))
                 && let Some(journal) = wal.find_queue(name).and_then(|queue| queue.reader().ok())
             {
                 remove_journal(wal, journal).await;
@@ -319,7 +321,9 @@ impl InputBacklog {
                 Some(queue) => QueueKey::parse(queue)
                     .filter(|(owner, _)| *owner == id)
                     .and(Some(queue)),
-                None => QueueKey::journal_tenant(counter, id).and(Some(counter)),
+                None => QueueKind::parse(counter)
+                    .journal_tenant(id)
+                    .and(Some(counter)),
             };
             queue.is_some_and(|queue| wal.find_queue(queue).is_none())
         };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::{
-    batch::{BatchContext, QueueKey, Signal, Tenant},
+    batch::{BatchContext, QueueKey, QueueKind, Signal, Tenant},
     boxed,
     delivery::{RecordError, body_of, record_of},
     graph::{ComponentContext, ComponentError},
@@ -54,9 +54,10 @@ impl Journal {
     /// The tenants for which a component has a journal, each with its number of records.
     pub fn list(ctx: &ComponentContext) -> Vec<(Tenant, u64)> {
         let wal = ctx.services().wal();
-        let names = wal.queue_names(|name| QueueKey::journal_tenant(name, ctx.id()).is_some());
+        let names =
+            wal.queue_names(|name| QueueKind::parse(name).journal_tenant(ctx.id()).is_some());
         let describe = |name: &String| {
-            let tenant = Tenant::new(QueueKey::journal_tenant(name, ctx.id())?).ok()?;
+            let tenant = Tenant::new(QueueKind::parse(name).journal_tenant(ctx.id())?).ok()?;
             Some((tenant, wal.find_queue(name)?.pending_records()))
         };
         names.iter().filter_map(describe).collect()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use engine::batch::{QueueKey, QueueLocation};
+use engine::batch::QueueKind;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::{copies, cursor::QueueHash, envelope::unix_milliseconds};
@@ -10,9 +10,11 @@ use crate::{copies, cursor::QueueHash, envelope::unix_milliseconds};
 /// Identifies a record on all nodes. The attributes name the origin of a parked record and the
 /// rejection of a letter, so equal data from two requests has two IDs.
 pub(super) fn record_id(queue: &str, record: &wal::Record) -> u64 {
+    let kind = QueueKind::parse(queue);
     let fields = [
-        QueueKey::parse(queue).map_or(0, |(_, key)| QueueHash::from_key(&key).0),
-        QueueLocation::from_queue_name(queue).stored_level(),
+        kind.owner_and_key()
+            .map_or(0, |(_, key)| QueueHash::from_key(&key).0),
+        kind.location().stored_level(),
         unix_milliseconds(record.accepted_at),
         xxh64(&record.attributes, 0),
     ];

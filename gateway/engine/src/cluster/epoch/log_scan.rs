@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{LogHead, OrderStamp, QueueScopes, scan::QueueProgress, unix_milliseconds};
-use crate::batch::{QueueLocation, Signal, log_times::oldest_line};
+use crate::batch::{QueueKind, QueueLocation, Signal, log_times::oldest_line};
 
 /// A younger record of the open epoch is about to be sent, and is not worth decoding.
 const READ_AFTER: Duration = Duration::from_secs(1);
@@ -116,7 +116,7 @@ impl LogScanner {
         let is_new_epoch = std::mem::replace(&mut self.open_epoch, open_epoch) != open_epoch;
         let mut listed = Vec::new();
         for stats in wal.backlogs() {
-            let location = QueueLocation::from_queue_name(&stats.name);
+            let location = QueueKind::parse(&stats.name).location();
             let scopes = QueueScopes::of_signal(&stats.name, Signal::Logs);
             let Some(scopes) = scopes.filter(|_| !location.is_bypassed()) else {
                 continue;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{LogBacklogs, QueueHead, QueueScopes, unix_milliseconds};
-use crate::batch::QueueLocation;
+use crate::batch::{QueueKind, QueueLocation};
 
 /// Failing samples are awaited up to this age, at which backends reject them by default.
 const FAILING_AGE_MAX: Duration = Duration::from_secs(3600);
@@ -82,14 +82,14 @@ impl BacklogScanner {
         // Records move to deeper queues during the scan, so those are listed and read later.
         for is_bypassed in [false, true] {
             let is_listed =
-                |name: &str| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed;
+                |name: &str| QueueKind::parse(name).location().is_bypassed() == is_bypassed;
             let mut names: Vec<String> =
                 wal.backlogs().into_iter().map(|stats| stats.name).collect();
             if is_bypassed && !names.is_empty() {
                 names = wal.queue_names(is_listed);
             }
             names.retain(|name| is_listed(name));
-            names.sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
+            names.sort_by_key(|name| QueueKind::parse(name).location().depth());
 
             for name in names {
                 let Some((scopes, queue)) =
@@ -97,7 +97,7 @@ impl BacklogScanner {
                 else {
                     continue;
                 };
-                let location = QueueLocation::from_queue_name(&name);
+                let location = QueueKind::parse(&name).location();
                 if !is_awaited(&queue, location) {
                     continue;
                 }

@@ -17,8 +17,7 @@ use super::{
 };
 use crate::{
     batch::{
-        Signal, TenantWeights, capped_letters_name, component_of, dead_letters_name,
-        dead_letters_of, has_capped_letters, parse_dead_letters_name,
+        QueueKind, Signal, TenantWeights, capped_letters_name, component_of, dead_letters_name,
     },
     boxed,
     services::{Services, limit_dead_letters},
@@ -267,7 +266,7 @@ impl DeadLetters {
     pub fn items(&self) -> Vec<(String, u64)> {
         let mut items: BTreeMap<String, u64> = BTreeMap::new();
         for stats in self.wal.iter_queues().filter(|stats| stats.items > 0) {
-            if let Some(destination) = dead_letters_of(&stats.name) {
+            if let Some(destination) = QueueKind::parse(&stats.name).dead_letter_destination() {
                 *items.entry(destination.to_owned()).or_default() += stats.items;
             }
         }
@@ -348,7 +347,12 @@ impl DeadLetters {
     fn queues(&self, selection: &DeadLetterSelection) -> Vec<(String, wal::Queue)> {
         let mut queues = BTreeMap::new();
         for stats in self.wal.iter_queues().filter(|stats| stats.records > 0) {
-            let Some((tenant, destination)) = parse_dead_letters_name(&stats.name) else {
+            let QueueKind::DeadLetters {
+                destination,
+                tenant,
+                is_capped,
+            } = QueueKind::parse(&stats.name)
+            else {
                 continue;
             };
             let is_destination = |name: &str| {
@@ -361,7 +365,6 @@ impl DeadLetters {
                 && selection.tenant.as_deref().is_none_or(is_tenant)
                 && let Some(queue) = self.wal.find_queue(&stats.name)
             {
-                let is_capped = has_capped_letters(&stats.name);
                 queues.insert(
                     (destination.to_owned(), is_capped, tenant.to_owned()),
                     queue,
@@ -401,7 +404,11 @@ impl DeadLetters {
             dead_letters_name
         };
         let is_sibling = |name: &str| {
-            dead_letters_of(name) == Some(destination) && has_capped_letters(name) == is_capped
+            matches!(
+                QueueKind::parse(name),
+                QueueKind::DeadLetters { destination: other, is_capped: has_cap, .. }
+                    if other == destination && has_cap == is_capped
+            )
         };
         let mut name = name_for(destination, tenant);
         if self.wal.find_queue(&name).is_none()
@@ -665,7 +672,12 @@ mod tests {
         });
         for (records, is_capped) in [(&records[..1], true), (&records[..], false)] {
             let queue = store.queue_for_records("x", "a", records).await.unwrap();
-            assert_eq!(has_capped_letters(queue.name()), is_capped);
+            let kind = QueueKind::DeadLetters {
+                destination: "x",
+                tenant: "a",
+                is_capped,
+            };
+            assert_eq!(QueueKind::parse(queue.name()), kind);
         }
         store.wal.close();
     }

@@ -2,7 +2,7 @@
 
 use super::HandoffPurpose;
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, exporter_type},
+    batch::{QueueKind, QueueLocation, Signal, exporter_type},
     services::Services,
 };
 
@@ -12,7 +12,8 @@ pub(super) fn is_eligible(services: &Services, purpose: HandoffPurpose, queue: &
     if purpose == HandoffPurpose::Decommission {
         return true;
     }
-    let Some((destination, key)) = QueueKey::parse(queue) else {
+    let kind = QueueKind::parse(queue);
+    let Some((destination, key)) = kind.owner_and_key() else {
         return false;
     };
     let pauses = services.ledger().paused_queues();
@@ -23,7 +24,7 @@ pub(super) fn is_eligible(services: &Services, purpose: HandoffPurpose, queue: &
         return true;
     }
     // A peer would deliver it ahead of the older data in the shared log.
-    if QueueLocation::from_queue_name(queue) == QueueLocation::OUTBOX {
+    if kind.location() == QueueLocation::OUTBOX {
         return false;
     }
 

@@ -11,7 +11,7 @@ use super::{
     wire::{HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
-    batch::{QueueKey, QueueLocation, Refusal, parse_dead_letters_name},
+    batch::{QueueKey, QueueKind, QueueLocation, Refusal},
     cluster::{HandlerGuard, PeerService, RequestMemory},
     delivery::{DeadLetters, QueuedAccounts},
     graph::QueueRevisions,
@@ -257,13 +257,20 @@ impl HandoffInbox {
         if state.is_closed {
             return Err(InboxError::Closed);
         }
-        if let Some((tenant, destination)) = parse_dead_letters_name(&chunk.queue) {
+        let kind = QueueKind::parse(&chunk.queue);
+        if let QueueKind::DeadLetters {
+            destination,
+            tenant,
+            ..
+        } = kind
+        {
             let source = SourceDestination::of_chunk(destination, chunk);
             let local = source.find_for_dead_letters(&self.services)?;
             return Ok(InboxRoute::DeadLetters(tenant, local));
         }
 
-        let (destination, key) = QueueKey::parse(&chunk.queue)
+        let (destination, key) = kind
+            .owner_and_key()
             .ok_or_else(|| InboxError::UnknownQueue(chunk.queue.clone()))?;
         if self.services.queues().has_backlog(destination) {
             let name = key.queue_name(destination, QueueLocation::First);

@@ -25,7 +25,7 @@ use super::{
     wire::{HandoffChunk, HandoffRecord, OfferResponse},
 };
 use crate::{
-    batch::{PeerRevision, QueueKey, QueueLocation, Signal, dead_letters_of, offload},
+    batch::{PeerRevision, QueueKey, QueueKind, QueueLocation, Signal, offload},
     cluster::{HandoverTimes, PeerError, unix_milliseconds},
     delivery::record,
     graph::read_revision_texts,
@@ -141,7 +141,7 @@ struct PendingQueue {
 
 impl PendingQueue {
     fn has_dead_letters(&self) -> bool {
-        dead_letters_of(&self.stats.name).is_some()
+        QueueKind::parse(&self.stats.name).is_dead_letters()
     }
 }
 
@@ -221,20 +221,20 @@ impl<'a> HandoffSource<'a> {
     fn pending(&self) -> Vec<PendingQueue> {
         let queues = self.wal.iter_queues().filter(|stats| stats.records > 0);
         let queues = queues.filter_map(|stats| {
-            let owner = || QueueKey::parse(&stats.name).map(|(owner, _)| owner);
-            let destination = dead_letters_of(&stats.name).or_else(owner)?.to_owned();
+            let destination = QueueKind::parse(&stats.name).owner()?.to_owned();
             self.node
                 .is_none_or(|node| is_eligible(node, self.purpose, &stats.name))
                 .then_some(PendingQueue { destination, stats })
         });
         let mut queues: Vec<_> = queues.collect();
         queues.sort_by_cached_key(|queue| {
-            let name = &queue.stats.name;
+            let kind = QueueKind::parse(&queue.stats.name);
             (
-                QueueKey::parse(name).is_none_or(|(_, key)| key.signal != Signal::Metrics),
+                kind.owner_and_key()
+                    .is_none_or(|(_, key)| key.signal != Signal::Metrics),
                 queue.destination.clone(),
-                queue.has_dead_letters(),
-                Reverse(QueueLocation::from_queue_name(name).depth()),
+                kind.is_dead_letters(),
+                Reverse(kind.location().depth()),
                 queue.stats.oldest,
             )
         });
@@ -482,7 +482,7 @@ impl<'a> HandoffSource<'a> {
             payload: prepared.payload.clone(),
             attributes: record::attributes_for_transfer(
                 prepared,
-                QueueLocation::from_queue_name(&header.queue),
+                QueueKind::parse(&header.queue).location(),
                 start.max(handover),
             ),
             items: prepared.items,
@@ -539,7 +539,7 @@ async fn prepare(
         .collect();
     // A dead letter shows what the backend has rejected.
     if let Some(own) = destination.rules.clone()
-        && dead_letters_of(queue.name()).is_none()
+        && !QueueKind::parse(queue.name()).is_dead_letters()
     {
         let bytes = entries.iter().map(|entry| entry.record.payload.len()).sum();
         let relabel = move || {

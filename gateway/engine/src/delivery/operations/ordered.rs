@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{QueueAdmin, QueueOperationError};
 use crate::{
-    batch::{QueueKey, QueueLocation, Signal, exporter_type},
+    batch::{QueueKey, QueueKind, QueueLocation, Signal, exporter_type},
     delivery::record,
 };
 
@@ -32,7 +32,7 @@ impl QueueAdmin {
             for record in &mut records {
                 record.attributes = record::attributes_for_transfer(
                     record,
-                    QueueLocation::from_queue_name(source.name()),
+                    QueueKind::parse(source.name()).location(),
                     barrier,
                 );
             }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::OnceLock, time::SystemTime};
 
 use super::stall::Blocker;
 use crate::{
-    batch::{QueueLocation, log_times::oldest_line},
+    batch::{QueueKind, QueueLocation, log_times::oldest_line},
     cluster::{DeliverySchedule, LogHead, QueueScopes, unix_milliseconds},
 };
 
@@ -54,7 +54,7 @@ impl LogOrder {
         let peer_scopes = names.flat_map(|scopes| [scopes.tenant, scopes.destination]);
         Self {
             queue: queue.to_owned(),
-            location: QueueLocation::from_queue_name(queue),
+            location: QueueKind::parse(queue).location(),
             tenant_scope: scopes.tenant,
             peer_scopes: peer_scopes.chain([QueueScopes::ALL, block_scope]).collect(),
         }

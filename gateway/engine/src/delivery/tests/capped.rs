@@ -1,6 +1,7 @@
 //! Tests of which dead letters are capped.
 
 use super::*;
+use crate::batch::QueueKind;
 
 #[test]
 fn only_a_request_with_few_rejected_items_is_capped() {
@@ -21,10 +22,16 @@ fn only_a_request_with_few_rejected_items_is_capped() {
         letters.sort_by_key(|letter| letter.origin);
         let capped: Vec<_> = letters.iter().map(|letter| letter.is_capped).collect();
         assert_eq!(capped, [true, false, false, false]);
-        let queues = rig
-            .services
-            .wal()
-            .queue_names(crate::batch::has_capped_letters);
+        let is_capped = |name: &str| {
+            matches!(
+                QueueKind::parse(name),
+                QueueKind::DeadLetters {
+                    is_capped: true,
+                    ..
+                }
+            )
+        };
+        let queues = rig.services.wal().queue_names(is_capped);
         assert_eq!(queues, ["dead-letters/@a[capped]/otelcol.exporter.otlp.x"]);
         rig.end().await;
     });

@@ -14,7 +14,7 @@ use super::{
     text::{StoredBlock, StoredOutput},
 };
 use crate::{
-    batch::{Revision, revisions_name},
+    batch::{QueueKind, Revision, revisions_name},
     graph::{
         ComponentError,
         engine::{Nodes, RevisionLoader},
@@ -95,12 +95,13 @@ impl LastBlock {
 
     /// The IDs of the components that have a stored block.
     pub(in crate::graph) fn stored_ids(wal: &wal::Wal) -> Vec<String> {
-        let prefix = revisions_name("");
         let names = wal.queue_names(|name| name.ends_with(QUEUE_SUFFIX));
-        let ids = names.iter().filter_map(|name| {
-            let id = name.strip_prefix(prefix.as_str())?;
-            id.strip_suffix(QUEUE_SUFFIX)
-        });
+        let ids = names
+            .iter()
+            .filter_map(|name| match QueueKind::parse(name) {
+                QueueKind::Revisions { key } => key.strip_suffix(QUEUE_SUFFIX),
+                _ => None,
+            });
         ids.map(str::to_owned).collect()
     }
 }

@@ -20,7 +20,7 @@ use super::{
     stage::{Holding, Stage},
 };
 use crate::{
-    batch::{Consumer, MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
+    batch::{Consumer, MemoryBudget, QueueKey, QueueKind, Tenant},
     delivery::{DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender},
     graph::{ComponentContext, StateList},
     ingest::Intake,
@@ -436,8 +436,9 @@ impl SimulatedGateway {
     /// The dead-lettered items of a destination that have yielded their space to live data.
     pub(super) fn evicted_dead_letters(&self, destination: usize) -> u64 {
         let queues = self.services.wal().iter_queues();
-        let letters =
-            queues.filter(|queue| dead_letters_of(&queue.name) == Some(&name(destination)));
+        let letters = queues.filter(|queue| {
+            QueueKind::parse(&queue.name).dead_letter_destination() == Some(&name(destination))
+        });
         letters.flat_map(|queue| queue.dropped.into_values()).sum()
     }
 
@@ -445,7 +446,7 @@ impl SimulatedGateway {
     pub(super) fn has_parked(&self, destination: usize) -> bool {
         let mut queues = self.services.wal().iter_queues();
         queues.any(|queue| {
-            QueueLocation::from_queue_name(&queue.name).is_parked()
+            QueueKind::parse(&queue.name).location().is_parked()
                 && queue.name.contains(&name(destination))
         })
     }

@@ -15,7 +15,7 @@ use super::{
     scenarios::{METRICS, MIMIR, PROMETHEUS, drain, start},
 };
 use crate::{
-    batch::QueueLocation,
+    batch::QueueKind,
     delivery::{QueueAdmin, QueueOperation, QueueSelector, QueueSize},
 };
 
@@ -27,7 +27,7 @@ const UNAVAILABLE: BackendBehaviour = BackendBehaviour {
 
 fn parked_items(gateway: &SimulatedGateway) -> u64 {
     let queues = gateway.services.wal().iter_queues();
-    let parked = queues.filter(|stats| QueueLocation::from_queue_name(&stats.name).is_parked());
+    let parked = queues.filter(|stats| QueueKind::parse(&stats.name).location().is_parked());
     parked.map(|stats| stats.items).sum()
 }
 
