@@ -1,4 +1,5 @@
 //! The state that each member publishes, and its encoding as gossip keys and values.
+//! `docs/contributing/gossip-keys.md` lists the keys.
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr};
 
