@@ -95,9 +95,11 @@ def test_missing_group_does_not_block_a_named_stream(bed, logs):
     logs.receive(block("groups", 'named { group_name = "/missing" }', block("named", 'group_name = "/other"', 'names = ["a"]')))
     wait_for(lambda: "ResourceNotFound" in bed.page("/api/v0/web/components/otelcol.receiver.awscloudwatch.test"), "an error")
     wait_for(lambda: logs.stored() == set(range(5)), "the events of the stream")
-    logs = json.loads(bed.files("out.json").splitlines()[0])["resourceLogs"][0]
-    assert {attribute["key"]: attribute["value"]["stringValue"] for attribute in logs["resource"]["attributes"]} == {"aws.region": "us-east-1", "cloud.account.id": "123456789012", "cloudwatch.log.group.name": "/other", "cloudwatch.log.stream": "a"}
-    assert logs["scopeLogs"][0]["logRecords"][0]["timeUnixNano"] == f"{logs.start_time}000000"
+    stored = json.loads(bed.files("out.json").splitlines()[0])["resourceLogs"][0]
+    resource = {attribute["key"]: attribute["value"]["stringValue"] for attribute in stored["resource"]["attributes"]}
+    account = {"aws.region": "us-east-1", "cloud.account.id": "123456789012"}
+    assert resource == account | {"cloudwatch.log.group.name": "/other", "cloudwatch.log.stream": "a"}
+    assert stored["scopeLogs"][0]["logRecords"][0]["timeUnixNano"] == f"{logs.start_time}000000"
 
 
 def test_time_range(bed, logs):
