@@ -52,6 +52,8 @@ HOST_FILES = {
 }
 HOST_LINKS = {"dev/mapper/home": "../dm-0", "sys/dev/block/8:1": "../../devices/sda1"}
 
+# Two series of PAGE differ only in the name and version of their scope, and the order of scopes varies.
+IDENTITY = re.compile(r"(scope.)?attributes|(metric|scope).name")
 # Fields that differ between runs or programs, as `METRIC FIELD`.
 IGNORED = re.compile(
     r" timeUnixNano$| metric.description$|^system.* (startTimeUnixNano|scope.version)$"
@@ -96,7 +98,7 @@ def list_receivers(target: str, root: str) -> dict[str, Json]:
 
 
 def scrape_once(testbed, command, name, settings):
-    """Returns the points of the first request, by their metric and attributes."""
+    """Returns the points of the first request, by their scope, metric and attributes."""
     sink = testbed.backend()
     pipelines = {"metrics": {"receivers": [name], "exporters": ["otlp_http"]}}
     config = {
@@ -110,7 +112,7 @@ def scrape_once(testbed, command, name, settings):
 
     points = {}
     for point in items(json.loads(sink.requests[0].body)):
-        identity = sorted(pair for pair in point.items() if re.match(r"(scope.)?attributes|metric.name", pair[0]))
+        identity = sorted(pair for pair in point.items() if IDENTITY.match(pair[0]))
         points.setdefault(str(identity), point)
     return points
 
