@@ -96,7 +96,8 @@ def produce(brokers, numbers):
         lines = [f"{codec} {number}" for number in numbers]
         # Java frames Snappy differently than librdkafka does.
         if codec == "snappy" and numbers.start > 0:
-            brokers.tool("ConsoleProducer", "--topic=lines", "--compression-codec", codec, input="\n".join(lines) + "\n")
+            text = "\n".join(lines) + "\n"
+            brokers.tool("ConsoleProducer", "--topic=lines", "--compression-codec", codec, input=text)
             continue
         producer = Producer(brokers.client_config | {"compression.codec": codec, "enable.idempotence": True})
         for index, line in enumerate(lines):

@@ -44,7 +44,9 @@ class Targets:
 
 
 def configuration(brokers, address, prometheus):
-    targets = (f'{{"__address__" = "{address}", "__metrics_path__" = "{path}", "instance" = "{path}"}}' for path in PATHS)
+    targets = (
+        f'{{"__address__" = "{address}", "__metrics_path__" = "{path}", "instance" = "{path}"}}' for path in PATHS
+    )
     return f"""
 kafka_log {{
     brokers = {json.dumps(brokers.addresses)}

@@ -130,7 +130,7 @@ def test_broker_restart(bed):
 def test_invalid_credentials(bed, options, error):
     gateway = bed.gateway("invalid", **options).start()
     assert send(gateway, "logs", 0) == 503
-    eventually(lambda: "unhealthy" in gateway.request("/api/v0/web/components/kafka_log").text, "the block is unhealthy")
+    eventually(lambda: "unhealthy" in gateway.request("/api/v0/web/components/kafka_log").text, "kafka_log fails")
     eventually(lambda: error in gateway.output(), "the cause is logged")
     assert gateway.stop(60) == 0
     bed.expect_delivery()

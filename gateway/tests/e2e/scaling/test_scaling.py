@@ -191,4 +191,5 @@ def test_growth(testbed, case, size, growths):
         for name, growth, small, large in measure(pipeline, source, size):
             growths.append(growth)
             verdict = "SUPERLINEAR" if growth > GROWTH_MAX else "ok"
-            print(f"{verdict:11} {small * 1e3:8.1f} {large * 1e3:8.1f} {growth:6.1f}  {case.name}: {source.name}, {name}")
+            figures = f"{small * 1e3:8.1f} {large * 1e3:8.1f} {growth:6.1f}"
+            print(f"{verdict:11} {figures}  {case.name}: {source.name}, {name}")
