@@ -4,7 +4,7 @@ from pathlib import Path
 
 from .tools import OPTIMISED_GO, Tool
 
-E2E = Path(__file__).parents[1]
+E2E = Path(__file__).resolve().parents[1]
 PROMETHEUS_MODULE = "github.com/prometheus/prometheus@v0.314.0"
 VICTORIA_LOGS_MODULE = "github.com/VictoriaMetrics/VictoriaLogs@v1.52.2"
 VICTORIA_METRICS_MODULE = "github.com/VictoriaMetrics/VictoriaMetrics@v1.151.0"
