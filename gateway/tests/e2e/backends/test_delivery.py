@@ -1,5 +1,8 @@
 """Checks what real backends store, and how many requests they get, with outages and bad clients.
 
+Corten sends to Prometheus, Cortex, VictoriaMetrics and VictoriaLogs through nginx, with default queue and retry
+settings. The tests query the backend, and count the requests in nginx's log. Cortex and VictoriaLogs have two tenants.
+
 `TESTS=outage` selects a scenario, and `TESTS=Prometheus` a backend.
 """
 
@@ -46,6 +49,8 @@ class DeliveryBed:
     def expect(self, read, expected, seconds=PROMPT):
         subject = f"the value is {expected}"
         wait_until(lambda: read() == expected, subject, seconds, interval=0.5, details=lambda: f"{read()}; {self.describe()}")
+        # A count can pass through the expected value.
+        assert read() == expected, self.describe()
 
     def describe(self):
         reasons = collections.Counter(letter["reason"] for letter in self.gateway.dead_letters())

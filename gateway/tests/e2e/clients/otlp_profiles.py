@@ -82,7 +82,8 @@ def post(port: int, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
 
 
 def export(port: int, request: Request, tenant: str) -> None:
-    with grpc.insecure_channel(f"127.0.0.1:{port}", compression=grpc.Compression.Gzip) as channel:
+    without_proxy = [("grpc.enable_http_proxy", 0)]
+    with grpc.insecure_channel(f"127.0.0.1:{port}", without_proxy, compression=grpc.Compression.Gzip) as channel:
         service.ProfilesServiceStub(channel).Export(request, metadata=[("x-scope-orgid", tenant)], timeout=60)
 
 

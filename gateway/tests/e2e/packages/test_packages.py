@@ -56,6 +56,8 @@ def corten(pytestconfig):
             binary = subprocess.check_output(REPOSITORY / "gateway/package/portable", text=True).strip()
         # The image's packages come from the package lists, which can be empty or outdated.
         launch("apt-get", "update", "-qq")
+        # An interrupted run leaves its packages, which can have another version.
+        shutil.rmtree(BUILD, ignore_errors=True)
         # The service must also start if the binary was built with a restrictive umask.
         launch("install", "-D", "--mode=0700", binary, BUILD / "corten")
         launch("gateway/package/build", BUILD / "corten", BUILD / "old", VERSION="0.0.1", KINDS="deb rpm")

@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 
 from e2e.aggregation.servers import Prometheus
-from e2e.harness import REPOSITORY, Testbed, Tool, free_port, run, wait_until
-from e2e.harness.programs import KUBERNETES, PROMETHEUS_3
+from e2e.harness import REPOSITORY, Testbed, free_port, run, wait_until
+from e2e.harness.programs import KUBERNETES, NODE_EXPORTER, PROMETHEUS_3
 from e2e.kubernetes.cluster import (
     ADMIN_TOKEN,
     ApiServer,
@@ -42,7 +42,6 @@ from e2e.query_cost.query_commands import (
     validate,
 )
 
-NODE_EXPORTER = Tool.go("go/node-exporter", "github.com/prometheus/node_exporter@v1.10.2")
 pytestmark = [
     pytest.mark.suite("query-cost"),
     pytest.mark.manual(
@@ -133,6 +132,12 @@ class ScrapeTarget:
         """
 
 
+def send_get(api: ApiServer, path: str) -> None:
+    """Tolerates a missing object and a busy server."""
+    response = api.request("GET", path, check=False)
+    assert response.ok or response.status_code in (404, 409, 429, 500, 503), response.text
+
+
 def send_requests(api: ApiServer, stopped: threading.Event) -> None:
     """Sends six requests a second, one of which gets a 404."""
     started = time.monotonic()
@@ -140,10 +145,10 @@ def send_requests(api: ApiServer, stopped: threading.Event) -> None:
         config_map = {"kind": "ConfigMap", "metadata": {"name": f"load-{number}"}}
         api.create(config_map)
         api.request("PUT", object_path(config_map), {**config_map, "data": {"key": "value"}})
-        api.request("GET", object_path(config_map), check=False)
-        api.request("GET", collection_path(config_map), check=False)
+        send_get(api, object_path(config_map))
+        send_get(api, collection_path(config_map))
         api.delete(config_map)
-        api.request("GET", object_path(config_map), check=False)
+        send_get(api, object_path(config_map))
         if stopped.wait(started + number - time.monotonic()):
             return
 
