@@ -1,6 +1,7 @@
 """Alloy and Corten store the same data in real backends, given the same configuration and input.
 
-Both run at the same time, as separate tenants. Each signal's module lists its known differences.
+Both run at the same time, as separate tenants. The test compares every series, sample, line, span and stack.
+Each signal's module lists its known differences.
 PROGRAMS=DIRECTORY contains alloy and the backends of the selected signals: cortex, loki, tempo and pyroscope.
 """
 

@@ -1,6 +1,7 @@
 """Corten accepts the examples and values in the Collector's modules that the Collector accepts.
 
 The exceptions are the unsupported settings in the migration guide, and Corten must refuse each of those.
+The examples come from the Go module cache, so a component that is added to server/main.go needs no other change.
 ARGS selects components by name.
 """
 

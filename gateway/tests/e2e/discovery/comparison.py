@@ -1,5 +1,9 @@
 """Runs Prometheus and Corten against the same API and compares the labels of their targets.
 
+Corten runs the converted Prometheus file. The API then returns throttling, server and authorization errors and invalid
+responses, and Corten must report each one, keep its targets and recover. A provider with a fixed host name is reached
+through a proxy and a test CA.
+
 Each provider has a module `test_NAME.py`. `test_puppetdb.py` is a short example.
 """
 

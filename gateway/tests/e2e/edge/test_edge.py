@@ -1,7 +1,8 @@
 """examples/edge loses and duplicates no data over a slow, lossy link.
 
 The tests also measure throughput, wire size and priorities. They print whether each target is met, and do not fail
-for a missed one. They need /dev/net/tun.
+for a missed one. They need /dev/net/tun. Except in the size test, the link loses 1% of the packets in each direction.
+The share of the link that a backlog uses does not count TCP retransmissions.
 
 ARGS: --kbits RATE... (for the drain and size tests), --seconds SECONDS, --signals SIGNAL..., --seed NUMBER.
 """

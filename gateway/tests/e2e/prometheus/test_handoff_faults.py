@@ -1,6 +1,7 @@
 """Prometheus stores every sample when nodes are killed or hang in the middle of a handoff.
 
-Prometheus is down during all faults, and the disk of every departed node is deleted.
+Prometheus is down during all faults, and the disk of every departed node is deleted. Only a target's last scrape
+before a peer fails may be missing.
 """
 
 import random

@@ -3,6 +3,9 @@
 Each pipeline receives a request with SIZE items of one kind, and one with ten times as many. Growth is the ratio of the
 process's CPU times: about 10 if it is linear, and up to 100 if it is quadratic. A test fails only if it cannot measure.
 
+Kubernetes, Docker, journalctl and Kafka are mocks. A new component fails the suite until cases.py has it in CASES or
+OMITTED.
+
 ARGS='--size SIZE' replaces the default of 1000. TESTS selects pipelines by name.
 """
 

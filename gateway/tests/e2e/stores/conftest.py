@@ -1,4 +1,7 @@
-"""The markers and the fixture of every test here. They check that each destination stores every item through kills."""
+"""The markers and the fixture of every test here. They check that each destination stores every item through kills.
+
+Corten sends numbered items of each signal that the exporter supports. `TESTS=rsyslog` selects a destination.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Runs the CloudWatch receiver and discovery.aws against moto, which verifies signatures."""
+"""Runs the CloudWatch receiver and discovery.aws against moto, which verifies signatures.
+
+Only the `ecs` and `rds` roles are tested here, because moto has no ElastiCache or MSK nodes.
+"""
 
 import json
 import time

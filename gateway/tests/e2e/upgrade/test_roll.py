@@ -1,6 +1,9 @@
 """Upgrades a three-node cluster under load and rolls it back, following docs/operate/upgrade.md.
 
 The backend is down during each roll, so every node restarts with a backlog that the other version wrote.
+After each restart, all nodes must form one cluster, and each target must return to its owner. After each roll, the
+backend must have every acknowledged item. It is a mock that accepts samples in any order.
+
 `OLD=PATH` is an existing binary of the last release.
 """
 
