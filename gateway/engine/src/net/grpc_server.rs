@@ -2,7 +2,7 @@
 //!
 //! A unary call is only headers, one message and a complete response. hyper's generic body handling
 //! adds allocations, copies and headers that it does not need. With small requests, this server is
-//! 17% faster than tonic's (see `docs/contributing/architecture.md`).
+//! 17% faster than tonic's (see `docs/contributing/internals.md`).
 
 use std::{
     future::poll_fn,

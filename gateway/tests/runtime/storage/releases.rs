@@ -1,7 +1,7 @@
 //! Opens the storage and the Kafka messages that a process of an earlier release has left.
 //!
-//! `gateway/tests/e2e/upgrade/record.py` makes the archives, and describes their contents. An item
-//! is named `TENANT/PROTOCOL-CONDITION/NUMBER`.
+//! `gateway/tests/e2e/upgrade/test_record.py` makes the archives, and describes their contents. An
+//! item is named `TENANT/PROTOCOL-CONDITION/NUMBER`.
 
 mod backend;
 mod delivery;
