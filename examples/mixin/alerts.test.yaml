@@ -13,6 +13,11 @@ tests:
         values: 0+100x30
       - series: corten_queue_items{instance="a", component="process", signal="logs"}
         values: 0x30
+      # An appended rule also applies to queued samples.
+      - series: corten_ledger_items_total{instance="a", component="mimir", signal="metrics", outcome="dropped", reason="write_relabel"}
+        values: 0+100x30
+      - series: corten_queue_items{instance="a", component="mimir", signal="metrics"}
+        values: 0x30
       - series: corten_queue_items{instance="a", component="loki", signal="logs"}
         values: 0x30
       - series: corten_ledger_items_total{instance="a", component="loki", signal="logs", outcome="dropped", reason="queue_full"}

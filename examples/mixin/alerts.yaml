@@ -5,7 +5,7 @@ groups:
   - name: corten
     rules:
       - alert: CortenDataDropped
-        expr: (increase(corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value"}[10m]) > 0 or (corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value"} > 0 unless corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value"} offset 10m)) and on (job, instance, component) corten_queue_items
+        expr: (increase(corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value|write_relabel"}[10m]) > 0 or (corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value|write_relabel"} > 0 unless corten_ledger_items_total{outcome="dropped", reason!~"deduplicated|handed_off|log_budget|moved|no_value|write_relabel"} offset 10m)) and on (job, instance, component) corten_queue_items
         labels:
           severity: critical
         annotations:
