@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use super::faults::SmallTmpfs;
 use super::{append, drain, folder, next, options};
@@ -14,6 +15,7 @@ use crate::{
 const MIB: u64 = 1 << 20;
 const BUDGET: u64 = 2 * MIB;
 const RECORD: usize = 16_000;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The records of a backlog that is about four times the budget.
 const BACKLOG: u64 = 500;
@@ -49,8 +51,15 @@ fn dead_letters(wal: &Wal, destination: &str) -> Queue {
     queue
 }
 
+/// Retries like a client while a background compaction makes a large backlog wait.
 async fn offer(wal: &Wal, queue: &Queue, size: usize) -> Result<(), CommitError> {
-    wal.commit(vec![append(&[queue], 0, size)]).await
+    for _ in 0..600 {
+        match wal.commit(vec![append(&[queue], 0, size)]).await {
+            Err(CommitError::CompactionBehind) => tokio::time::sleep(RETRY_DELAY).await,
+            result => return result,
+        }
+    }
+    panic!("compaction never caught up");
 }
 
 /// Commits until the WAL refuses, and returns the bytes that the queue holds.
