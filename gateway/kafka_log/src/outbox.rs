@@ -1,6 +1,7 @@
 //! Writes the outboxes to Kafka. An outbox is a local queue for data that could not wait for Kafka.
 //!
-//! While it has records, newer data of its destination, signal and tenant either joins it or waits.
+//! While it has records, newer data of its destination, signal and tenant either joins it or waits. A
+//! node also writes the outboxes that other nodes have handed off to it.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -99,7 +100,7 @@ pub(crate) async fn write_outboxes(log: Arc<KafkaLog>, stop: CancellationToken) 
     {
         while tasks.try_join_next().is_some() {}
         running.retain(|_, task| !task.is_finished());
-        let is_outbox = |name: &str| QueueKind::parse(name).location() == QueueLocation::OUTBOX;
+        let is_outbox = |name: &str| QueueKind::parse(name).location().is_outbox();
         for name in services.wal().queue_names(is_outbox) {
             if !running.contains_key(&name)
                 && let Some(writer) = OutboxWriter::new(&log, &name, &stop)

@@ -174,8 +174,8 @@ pub enum QueueLocation {
 }
 
 impl QueueLocation {
-    /// The queue for data that has yet to be written to a shared log. It is an inherited queue, so a
-    /// node without such a log delivers it before newer data.
+    /// The queue for this node's data that has yet to be written to a shared log. It is an inherited
+    /// queue, so a node without such a log delivers it before newer data.
     pub const OUTBOX: Self = Self::Inherited(u64::MAX);
 
     /// Splits a queue's name into its location and the rest.
@@ -198,6 +198,17 @@ impl QueueLocation {
     /// Whether another node has handed off the queue.
     pub fn is_inherited(self) -> bool {
         matches!(self, Self::Inherited(_))
+    }
+
+    /// Whether the queue is this node's [outbox](Self::OUTBOX), or one that was handed off to it.
+    pub fn is_outbox(self) -> bool {
+        matches!(self, Self::Inherited(origin) if origin >= OUTBOX_ORIGINS)
+    }
+
+    /// The location of this queue's data after a handoff. An outbox stays one, because its data would
+    /// otherwise overtake the older data in the shared log.
+    pub(crate) fn after_handoff(self, origin: u64) -> Self {
+        Self::Inherited(origin | if self.is_outbox() { OUTBOX_ORIGINS } else { 0 })
     }
 
     /// Whether the queue holds series that wait for their previous owners.
@@ -253,6 +264,9 @@ impl QueueLocation {
 
 /// The stored level of a waiting queue is its epoch plus this.
 const WAITING_LEVELS: u64 = 1 << 32;
+
+/// The bits that are set in the ID of every outbox.
+const OUTBOX_ORIGINS: u64 = u64::MAX << 32;
 
 /// The name prefix of second queues. No component ID starts with it.
 const SECOND: &str = "second-queue/";

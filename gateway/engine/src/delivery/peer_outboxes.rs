@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::{
-    batch::QueueKey,
+    batch::{QueueKey, QueueKind, QueueLocation},
     cluster::{ClusterNode, OrderStamp, QueueHead, QueueScopes},
     services::Services,
 };
@@ -14,12 +14,13 @@ use crate::{
 /// notices that the log is down.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Decides when the records of an [outbox](crate::batch::QueueLocation::OUTBOX) may be written.
+/// Decides when the records of an [outbox](QueueLocation::is_outbox) may be written.
 pub struct PeerOutboxes {
     cluster: ClusterNode,
     /// `None` unless the outbox holds metrics whose order matters.
     scopes: Option<QueueScopes>,
     block_scope: u32,
+    location: QueueLocation,
     /// The oldest record that is awaited, and since when.
     awaited: Option<(QueueHead, Instant)>,
 }
@@ -35,6 +36,7 @@ impl PeerOutboxes {
             cluster,
             scopes,
             block_scope: scopes.map_or(0, |_| QueueScopes::block_scope(services.wal(), queue)),
+            location: QueueKind::parse(queue).location(),
             awaited: None,
         }
     }
@@ -44,9 +46,9 @@ impl PeerOutboxes {
         OrderStamp::read(one).epoch == OrderStamp::read(other).epoch
     }
 
-    /// Whether another member has yet to write samples from an earlier epoch.
+    /// Whether another outbox, on any member, has samples that precede the record.
     pub fn must_wait(&mut self, record: &wal::Record) -> bool {
-        let Some(head) = self.oldest_before(OrderStamp::read(record).epoch) else {
+        let Some(head) = self.oldest_before(record) else {
             return false;
         };
         self.awaited.take_if(|(awaited, _)| *awaited != head);
@@ -59,16 +61,25 @@ impl PeerOutboxes {
         self.awaited = None;
     }
 
-    fn oldest_before(&self, epoch: u64) -> Option<QueueHead> {
+    fn oldest_before(&self, record: &wal::Record) -> Option<QueueHead> {
         let scopes = self.scopes?;
         let schedule = self.cluster.schedule()?;
-        // The copies of the log's messages are in queues that never wait.
-        let heads = schedule.peer_heads.keys().filter(|head| {
-            head.may_wait
-                && head.epoch < epoch
-                && (scopes.contains(head.scope)
-                    || head.block_scope != 0 && head.block_scope == self.block_scope)
+        let peers = schedule.peer_heads.keys().filter(|head| {
+            scopes.contains(head.scope)
+                || head.block_scope != 0 && head.block_scope == self.block_scope
         });
+        let local = schedule.local_heads.get(&scopes.tenant).into_iter();
+        let local = local
+            .flatten()
+            .filter_map(|(location, head)| (*location != self.location).then_some(head));
+
+        // The copies of the log's messages are in queues that never wait. An incomplete handoff
+        // leaves the records of one epoch in two outboxes.
+        let own = QueueHead::from_record(scopes.tenant, self.location, record);
+        let epoch = OrderStamp::read(record).epoch;
+        let heads = peers
+            .chain(local)
+            .filter(|head| head.may_wait && (head.epoch < epoch || head.precedes_on_writer(&own)));
         heads.min().copied()
     }
 }

@@ -345,7 +345,7 @@ impl QueueSender {
                 continue;
             };
             let location = kind.location();
-            if location == batch::QueueLocation::OUTBOX
+            if location.is_outbox()
                 && *owner == *name
                 && self.ctx.services().shared_log().reads_outboxes()
             {

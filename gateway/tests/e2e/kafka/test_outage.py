@@ -105,11 +105,14 @@ def test_scrapes_of_an_outage_are_stored(testbed):
     targets.wait(20)
     expect_stored(prometheus, targets.scrapes() - in_flight)
 
-    # The outboxes of a target's owners must be written in the order of ownership.
+    # The outboxes of a target's owners must be written in the order of ownership. One that is
+    # handed off at a stop must not overtake a backlog in Kafka.
     earlier = targets.scrapes()
-    targets.wait(2)
+    prometheus.stop()
+    targets.wait(10)
     brokers[0].kill()
     targets.wait(10)
+    prometheus.start()
     second.start()
     targets.wait(15)
     assert first.stop(90) == 0

@@ -2,7 +2,7 @@
 
 use super::HandoffPurpose;
 use crate::{
-    batch::{QueueKind, QueueLocation, Signal, exporter_type},
+    batch::{QueueKind, Signal, exporter_type},
     services::Services,
 };
 
@@ -22,10 +22,6 @@ pub(super) fn is_eligible(services: &Services, purpose: HandoffPurpose, queue: &
     }
     if purpose == HandoffPurpose::Shutdown {
         return true;
-    }
-    // A peer would deliver it ahead of the older data in the shared log.
-    if kind.location() == QueueLocation::OUTBOX {
-        return false;
     }
 
     // Other nodes wait for ordered samples, and continue the work of stateful components.

@@ -282,7 +282,8 @@ impl HandoffInbox {
             Some(last) if last.source == source && Instant::now() < last.expires => last,
             _ => self.look_up(source)?,
         };
-        let name = key.queue_name(&lookup.local.name, QueueLocation::Inherited(chunk.origin));
+        let location = kind.location().after_handoff(chunk.origin);
+        let name = key.queue_name(&lookup.local.name, location);
         Ok(InboxRoute::Inherited(
             name,
             state.last_lookup.insert(lookup),

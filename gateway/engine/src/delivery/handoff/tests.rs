@@ -22,7 +22,7 @@ use super::{
     eligibility::is_eligible, source::CHUNK_RECORDS, wire::HandoffChunk,
 };
 use crate::{
-    batch::{MemoryBudget, QueueKey, Refusal},
+    batch::{MemoryBudget, QueueKey, QueueKind, QueueLocation, Refusal},
     cluster::{HandoverTimes, PeerError},
     delivery::{BackendAddress, EndpointIdentity, EndpointSet, QueueName, record},
     services::Services,
@@ -467,6 +467,30 @@ async fn shutdown_keeps_the_queues_that_belong_to_this_node() {
     node.services.ledger().restore_pauses(directory.path());
     node.services.ledger().pause(EXPORTER).unwrap();
     assert!(!moves(QUEUE));
+}
+
+#[tokio::test]
+async fn outbox_stays_an_outbox_through_two_handoffs() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, second, third] = open_nodes(directory.path());
+    let (_, key) = QueueKey::parse(QUEUE).unwrap();
+    let outbox = key.queue_name(EXPORTER, QueueLocation::OUTBOX);
+    first.fill(QUEUE, 1).await;
+    first.fill(&outbox, 2).await;
+    second.fill(&outbox, 3).await;
+
+    for (source, receiver) in [(&first, &second), (&second, &third)] {
+        let target = faulty_target(&[receiver], |_, _| Fault::None);
+        source.hand_off(&target).await;
+    }
+
+    let is_outbox = |name: &str| QueueKind::parse(name).location().is_outbox();
+    let queues = third.services.wal().iter_queues();
+    let mut received: Vec<_> = queues
+        .map(|stats| (stats.records, is_outbox(&stats.name)))
+        .collect();
+    received.sort_unstable();
+    assert_eq!(received, [(1, false), (2, true), (3, true)]);
 }
 
 #[tokio::test]
