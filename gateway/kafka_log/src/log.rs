@@ -50,6 +50,8 @@ pub struct KafkaLog {
     pub(crate) endpoints_error: Mutex<Option<KafkaError>>,
     /// The topics that have a backlog and no reader on any node.
     pub(crate) unread_topics: Mutex<BTreeSet<String>>,
+    /// The names of the handed-off outboxes, by the name of this node's own for the same data.
+    pub(crate) inherited_outboxes: Mutex<HashMap<String, Vec<String>>>,
     /// The components that were reported as not replicated.
     pub(crate) local_components: Mutex<HashSet<String>>,
     /// The hashes of the revisions that need not be written to Kafka again.
@@ -105,6 +107,7 @@ impl KafkaLog {
             endpoint_topics: Mutex::default(),
             endpoints_error: Mutex::default(),
             unread_topics: Mutex::default(),
+            inherited_outboxes: Mutex::default(),
             local_components: Mutex::default(),
             published_revisions: Mutex::default(),
             stop: OnceLock::new(),

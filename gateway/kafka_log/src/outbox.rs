@@ -1,7 +1,7 @@
 //! Writes the outboxes to Kafka. An outbox is a local queue for data that could not wait for Kafka.
 //!
-//! While it has records, newer data of its destination, signal and tenant either joins it or waits. A
-//! node also writes the outboxes that other nodes have handed off to it.
+//! A node also writes the outboxes that others have handed off to it. While any of them has records,
+//! newer data of its destination, signal and tenant either joins the node's own outbox or waits.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -44,15 +44,34 @@ const STEP_SPAN: Duration = Duration::from_secs(5 * 60);
 /// moments, and Prometheus rejects a sample that is an hour behind those of another partition.
 const SPEEDUP_MAX: u32 = 300;
 
-/// The outbox of a destination's signal and tenant, if it has records.
-pub(crate) fn find_pending(
-    log: &KafkaLog,
-    destination: &str,
-    key: &QueueKey,
-) -> Option<wal::Queue> {
-    let name = key.queue_name(destination, QueueLocation::OUTBOX);
-    let outbox = log.ctx.services().wal().find_queue(&name)?;
-    (outbox.pending_records() > 0).then_some(outbox)
+/// The outboxes of a destination's signal and tenant that have records.
+pub(crate) fn find_pending(log: &KafkaLog, destination: &str, key: &QueueKey) -> Vec<wal::Queue> {
+    let own = key.queue_name(destination, QueueLocation::OUTBOX);
+    let inherited = log.inherited_outboxes.lock().get(&own).cloned();
+    let wal = log.ctx.services().wal();
+    let names = inherited.into_iter().flatten().chain([own]);
+    names
+        .filter_map(|name| wal.find_queue(&name))
+        .filter(|outbox| outbox.pending_records() > 0)
+        .collect()
+}
+
+/// Lists the outboxes, and records the handed-off ones, because a search for each request would
+/// visit every queue.
+fn scan(log: &KafkaLog) -> Vec<String> {
+    let is_outbox = |name: &str| QueueKind::parse(name).location().is_outbox();
+    let names = log.ctx.services().wal().queue_names(is_outbox);
+    let mut inherited = HashMap::<String, Vec<String>>::new();
+    for name in &names {
+        if let Some((destination, key)) = QueueKey::parse(name)
+            && let own = key.queue_name(destination, QueueLocation::OUTBOX)
+            && own != *name
+        {
+            inherited.entry(own).or_default().push(name.clone());
+        }
+    }
+    *log.inherited_outboxes.lock() = inherited;
+    names
 }
 
 /// Opens an outbox within its destination's budget and share of the WAL.
@@ -93,21 +112,17 @@ pub(crate) async fn write_outboxes(log: Arc<KafkaLog>, stop: CancellationToken) 
     let services = log.ctx.services();
     let mut tasks = JoinSet::new();
     let mut running = HashMap::<String, AbortHandle>::new();
-    while stop
-        .run_until_cancelled(sleep(SCAN_INTERVAL))
-        .await
-        .is_some()
-    {
+    while !stop.is_cancelled() {
         while tasks.try_join_next().is_some() {}
         running.retain(|_, task| !task.is_finished());
-        let is_outbox = |name: &str| QueueKind::parse(name).location().is_outbox();
-        for name in services.wal().queue_names(is_outbox) {
+        for name in scan(&log) {
             if !running.contains_key(&name)
                 && let Some(writer) = OutboxWriter::new(&log, &name, &stop)
             {
                 running.insert(name, tasks.spawn(writer.run()));
             }
         }
+        stop.run_until_cancelled(sleep(SCAN_INTERVAL)).await;
     }
 
     // If the block was removed, the destinations now deliver their outboxes.
@@ -188,6 +203,18 @@ impl OutboxWriter {
         Ok(())
     }
 
+    /// Whether another outbox has data that precedes this one's first record.
+    fn must_wait(&mut self, outbox: &wal::Queue, first: &wal::Record) -> bool {
+        if self.peers.has_epochs() {
+            return self.peers.must_wait(first);
+        }
+        let own = (outbox.oldest(), outbox.name());
+        let others = find_pending(&self.log, &self.destination, &self.key);
+        others
+            .iter()
+            .any(|other| (other.oldest(), other.name()) < own)
+    }
+
     /// Moves the oldest records to Kafka, and returns how long the next step must wait.
     async fn write_step(
         &mut self,
@@ -208,7 +235,7 @@ impl OutboxWriter {
         if topic.state.lock().is_unavailable() {
             self.peers.restart_timeout();
         }
-        if self.peers.must_wait(&first.record) {
+        if self.must_wait(outbox, &first.record) {
             return Ok(SCAN_INTERVAL);
         }
         let (entries, span) = read_step(&mut reader, first).await?;

@@ -112,7 +112,7 @@ impl KafkaLog {
             for (key, mut queue, record) in group.records {
                 // A sampler decides these traces here, and its output waits for Kafka.
                 if uses_outbox && !is_sampler(&destination)
-                    || outbox::find_pending(self, &destination, &key).is_some()
+                    || !outbox::find_pending(self, &destination, &key).is_empty()
                 {
                     let opened = outbox::open(self, &destination, &key).await;
                     queue = opened.map_err(|error| {
@@ -158,8 +158,7 @@ impl KafkaLog {
         uses_outbox: bool,
     ) -> Result<bool, Refusal> {
         let outboxes = group.records.iter();
-        let outboxes =
-            outboxes.filter_map(|(key, ..)| outbox::find_pending(self, destination, key));
+        let outboxes = outboxes.flat_map(|(key, ..)| outbox::find_pending(self, destination, key));
         let outboxes: Vec<_> = outboxes.collect();
         // An outbox that is nearly written is awaited, because it would otherwise never get empty.
         let is_behind = |outbox: &wal::Queue| outbox.oldest_age_max() > Some(OUTBOX_LAG_MAX);

@@ -1,6 +1,6 @@
 //! Orders the outboxes of cluster members, because a series can move while the shared log is down.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
@@ -21,8 +21,8 @@ pub struct PeerOutboxes {
     scopes: Option<QueueScopes>,
     block_scope: u32,
     location: QueueLocation,
-    /// The oldest record that is awaited, and since when.
-    awaited: Option<(QueueHead, Instant)>,
+    /// The records that are awaited, and since when.
+    awaited: BTreeMap<QueueHead, Instant>,
 }
 
 impl PeerOutboxes {
@@ -37,8 +37,13 @@ impl PeerOutboxes {
             scopes,
             block_scope: scopes.map_or(0, |_| QueueScopes::block_scope(services.wal(), queue)),
             location: QueueKind::parse(queue).location(),
-            awaited: None,
+            awaited: BTreeMap::new(),
         }
+    }
+
+    /// Whether the outbox is ordered by epochs. Otherwise, it never waits here.
+    pub fn has_epochs(&self) -> bool {
+        self.scopes.is_some()
     }
 
     /// Whether the ring did not change between two records, so that they wait for the same data.
@@ -48,22 +53,28 @@ impl PeerOutboxes {
 
     /// Whether another outbox, on any member, has samples that precede the record.
     pub fn must_wait(&mut self, record: &wal::Record) -> bool {
-        let Some(head) = self.oldest_before(record) else {
-            return false;
+        let heads = self.heads_before(record).into_iter();
+        let since = |head| {
+            self.awaited
+                .get(&head)
+                .copied()
+                .unwrap_or_else(Instant::now)
         };
-        self.awaited.take_if(|(awaited, _)| *awaited != head);
-        let (_, since) = self.awaited.get_or_insert((head, Instant::now()));
-        since.elapsed() < STALL_TIMEOUT
+        self.awaited = heads.map(|head| (head, since(head))).collect();
+        self.awaited
+            .values()
+            .any(|since| since.elapsed() < STALL_TIMEOUT)
     }
 
     /// Records that the log is down, so that no member can make progress.
     pub fn restart_timeout(&mut self) {
-        self.awaited = None;
+        self.awaited.clear();
     }
 
-    fn oldest_before(&self, record: &wal::Record) -> Option<QueueHead> {
-        let scopes = self.scopes?;
-        let schedule = self.cluster.schedule()?;
+    fn heads_before(&self, record: &wal::Record) -> Vec<QueueHead> {
+        let Some((scopes, schedule)) = self.scopes.zip(self.cluster.schedule()) else {
+            return Vec::new();
+        };
         let peers = schedule.peer_heads.keys().filter(|head| {
             scopes.contains(head.scope)
                 || head.block_scope != 0 && head.block_scope == self.block_scope
@@ -73,13 +84,12 @@ impl PeerOutboxes {
             .flatten()
             .filter_map(|(location, head)| (*location != self.location).then_some(head));
 
-        // The copies of the log's messages are in queues that never wait. An incomplete handoff
-        // leaves the records of one epoch in two outboxes.
+        // An incomplete handoff leaves the records of one epoch in two outboxes.
         let own = QueueHead::from_record(scopes.tenant, self.location, record);
         let epoch = OrderStamp::read(record).epoch;
         let heads = peers
             .chain(local)
-            .filter(|head| head.may_wait && (head.epoch < epoch || head.precedes_on_writer(&own)));
-        heads.min().copied()
+            .filter(|head| head.is_outbox && (head.epoch < epoch || head.precedes_on_writer(&own)));
+        heads.copied().collect()
     }
 }

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -122,3 +123,23 @@ def test_scrapes_of_an_outage_are_stored(testbed):
     brokers[0].start(wait=False)
     targets.wait(20)
     expect_stored(prometheus, targets.scrapes() - earlier)
+
+
+def test_adopted_outbox_is_written_before_newer_scrapes(testbed):
+    brokers, targets, prometheus = Brokers(testbed), Targets(testbed), Prometheus(testbed)
+    prometheus.start()
+    brokers[0].kill()
+    config = configuration(brokers, targets.address, prometheus)
+
+    lost = testbed.node(config)
+    targets.wait(10)
+    before_stop = targets.scrapes()
+    assert lost.stop(90) == 0
+    in_flight = targets.scrapes() - before_stop
+
+    successor = testbed.node(config)
+    targets.wait(5)
+    subprocess.run([testbed.corten, "wal", "adopt", f"--from={lost.storage}", f"--server={successor.url}"], check=True)
+    brokers[0].start(wait=False)
+    targets.wait(20)
+    expect_stored(prometheus, targets.scrapes() - in_flight)

@@ -75,6 +75,8 @@ pub(crate) struct QueueHead {
     pub(crate) depth: u64,
     /// Whether the record may itself be waiting for another queue.
     pub(crate) may_wait: bool,
+    /// Whether the record has yet to be written to a shared log. It then also `may_wait`.
+    pub(crate) is_outbox: bool,
     /// See [`QueueScopes::block_scope`].
     pub(crate) block_scope: u32,
 }
@@ -117,6 +119,7 @@ impl QueueHead {
             },
             depth: stamp.depth.max(location.depth()),
             may_wait: location.is_waiting() || location.is_inherited(),
+            is_outbox: location.is_outbox(),
             block_scope: 0,
         }
     }
@@ -134,6 +137,7 @@ impl QueueHead {
             accepted: self.accepted.min(other.accepted),
             scope,
             may_wait: self.may_wait || other.may_wait,
+            is_outbox: self.is_outbox || other.is_outbox,
             ..Self::default()
         }
     }
@@ -141,15 +145,17 @@ impl QueueHead {
     /// Reads the output of `to_string`.
     pub(in crate::cluster) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(',');
-        let mut next_field = || u64::from_str_radix(fields.next()?, 16).ok();
+        let [epoch, accepted, scope, writer, depth, flags, block_scope] =
+            std::array::from_fn(|_| u64::from_str_radix(fields.next()?, 16).ok());
         Some(Self {
-            epoch: next_field()?,
-            accepted: next_field()?,
-            scope: next_field()?.try_into().ok()?,
-            writer: next_field()?.try_into().ok()?,
-            depth: next_field()?,
-            may_wait: next_field()? != 0,
-            block_scope: next_field()?.try_into().ok()?,
+            epoch: epoch?,
+            accepted: accepted?,
+            scope: scope?.try_into().ok()?,
+            writer: writer?.try_into().ok()?,
+            depth: depth?,
+            may_wait: flags? & 1 != 0,
+            is_outbox: flags? & 2 != 0,
+            block_scope: block_scope?.try_into().ok()?,
         })
     }
 }
@@ -163,12 +169,13 @@ impl fmt::Display for QueueHead {
             writer,
             depth,
             may_wait,
+            is_outbox,
             block_scope,
         } = *self;
-        let may_wait = u8::from(may_wait);
+        let flags = u8::from(may_wait) | u8::from(is_outbox) << 1;
         write!(
             formatter,
-            "{epoch:x},{accepted:x},{scope:x},{writer:x},{depth:x},{may_wait},{block_scope:x}"
+            "{epoch:x},{accepted:x},{scope:x},{writer:x},{depth:x},{flags},{block_scope:x}"
         )
     }
 }
@@ -186,6 +193,16 @@ mod tests {
         assert!(red.contains(blue.destination) && !red.contains(blue.tenant));
         assert!(!red.contains(scopes("b/metrics/red").unwrap().destination));
         assert_eq!(scopes("a/logs/red"), None);
+    }
+
+    #[test]
+    fn flags_tell_an_outbox_from_other_queues_that_may_wait() {
+        for (flags, expected) in [(0, (false, false)), (1, (true, false)), (3, (true, true))] {
+            let text = format!("8,7,1,2,0,{flags},0");
+            let head = QueueHead::parse(&text).unwrap();
+            assert_eq!((head.may_wait, head.is_outbox), expected);
+            assert_eq!(head.to_string(), text);
+        }
     }
 
     #[test]
