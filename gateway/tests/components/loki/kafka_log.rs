@@ -1,10 +1,12 @@
 //! Kafka as the log, on librdkafka's mock cluster. `make lost-node` covers all families on real
 //! brokers.
 
+use std::{env, process::Command};
+
 use rdkafka::mocking::MockCluster;
 use serde_json::json;
 use test_support::{
-    ReceiverGateway, free_port,
+    ReceiverGateway, capture, free_port,
     loki::{Loki, ResponseMode},
 };
 
@@ -155,6 +157,16 @@ async fn expect_datagrams(loki: &Loki, count: usize) {
 
 #[tokio::test]
 async fn datagrams_of_an_outage_survive_a_kill_and_reach_kafka_in_order() {
+    // The mock binds the port of a stopped broker again, and aborts the process if it is in use. A
+    // child that another test is starting holds a copy of the socket, so this test runs alone.
+    const IS_ALONE: &str = "CORTEN_TEST_IS_ALONE";
+    if env::var_os(IS_ALONE).is_none() {
+        let mut test = Command::new(env::current_exe().unwrap());
+        let (status, output) = capture(test.arg("datagrams_of_an_outage").env(IS_ALONE, "1"));
+        assert!(status.success() && output.contains(" 1 passed"), "{output}");
+        return;
+    }
+
     let (loki, address) = Loki::start().await;
     let mock = MockCluster::new(2).unwrap();
     mock.create_topic("lines", 3, 2).unwrap();
