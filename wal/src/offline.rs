@@ -257,9 +257,12 @@ impl ReadOnlyWal {
         let missing = (acknowledged + 1).saturating_sub(loaded.next_ids.sequence);
         let keys = store.request_keys().map_err(corruption_error)?;
 
+        // Only the file records format 3, but the file can be missing.
+        let format = version::check(path)?.max(loaded.format);
+
         Ok(Self {
             path: path.to_owned(),
-            format: loaded.format.unwrap_or(FORMAT),
+            format: format.unwrap_or(FORMAT),
             index: WalIndex::load(loaded),
             // Eight bytes for the time, sixteen for each key.
             request_keys: keys.iter().map(|(_, value)| value.len() as u64 / 16).sum(),

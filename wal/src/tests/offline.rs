@@ -58,6 +58,18 @@ fn exported(path: &Path, queue: &str) -> Vec<u64> {
     numbers
 }
 
+#[test]
+fn list_reports_a_raised_and_a_lowered_format() {
+    let directory = folder();
+    for (has_earlier_revisions, format) in [(true, 3), (false, 2)] {
+        let wal = open(directory.path());
+        wal.set_has_earlier_revisions(has_earlier_revisions)
+            .unwrap();
+        drop(wal);
+        assert_eq!(offline::list(directory.path()).unwrap().format, format);
+    }
+}
+
 #[tokio::test]
 async fn list_check_and_export_do_not_modify_the_wal() {
     let folder = folder();
