@@ -9,6 +9,7 @@ from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
     KafkaError,
+    KafkaException,
     TopicPartition,
     admin,
 )
@@ -78,7 +79,12 @@ class Scenario:
         eventually(lambda: not any(directory.exists() for directory in directories), "the log is deleted")
 
     def metadata(self, topic: str = "") -> admin.TopicMetadata:
-        return self.admin.list_topics(topic or self.name, TIMEOUT).topics[topic or self.name]
+        def request() -> admin.TopicMetadata | None:
+            # The client does not retry a request that reaches a broker while it restarts.
+            with contextlib.suppress(KafkaException):
+                return self.admin.list_topics(topic or self.name, TIMEOUT).topics[topic or self.name]
+
+        return eventually(request, "a broker returns the topic's metadata")
 
     @contextlib.contextmanager
     def denied(self) -> Iterator[None]:

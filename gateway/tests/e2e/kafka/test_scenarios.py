@@ -406,6 +406,4 @@ def test_cluster_restart_loses_nothing(bed):
     for broker in bed.kafka:
         broker.start(wait=False)
     bed.expect_delivered(2)
-    # Delivery needs only broker 1. A metadata request fails if it reaches the proxy before broker 2 listens.
-    bed.kafka[1].wait_until_ready()
     bed.expect_stored(FIRST + SECOND)
