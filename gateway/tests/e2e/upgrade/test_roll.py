@@ -1,6 +1,7 @@
 """Upgrades a three-node cluster under load and rolls it back, following docs/operate/upgrade.md.
 
-The backend is down during each roll, so every node restarts with a backlog that the other version wrote.
+The backend is down during each roll. A node that stops can hand off its backlog to the other version, and one that is
+killed restarts with the backlog that the other version wrote.
 After each restart, all nodes must form one cluster, and each target must return to its owner. After each roll, the
 backend must have every acknowledged item. It is a mock that accepts samples in any order.
 
@@ -187,11 +188,14 @@ class Rollout:
 
         wait_for(lambda: states() == [["participant"] * NODES] * NODES, "all nodes are active", details=states)
 
-    def roll_with_backlog(self, binary):
+    def roll_with_backlog(self, binary, is_killed):
         self.backend.is_up = False
         for node in self.nodes:
             wait_for(lambda node=node: node.metric("corten_queue_items") >= 300, "the node has a backlog")
-            assert node.stop() == 0
+            if is_killed:
+                node.kill()
+            else:
+                assert node.stop() == 0
             node.binary = binary
             node.start()
             self.wait_for_one_cluster()
@@ -215,12 +219,13 @@ class Rollout:
         print(f"{len(expected)} items delivered, {sum(stored[item] > 1 for item in expected)} duplicated")
 
 
-def test_upgrade_and_rollback_with_backlogs(testbed, corten, released):
+@pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
+def test_upgrade_and_rollback_with_backlogs(testbed, corten, released, is_killed):
     rollout = Rollout(testbed, released)
     with in_background(*(client.run for client in rollout.clients.values())):
-        rollout.roll_with_backlog(corten)
+        rollout.roll_with_backlog(corten, is_killed)
         rollout.assert_all_delivered()
-        rollout.roll_with_backlog(released)
+        rollout.roll_with_backlog(released, is_killed)
     rollout.assert_all_delivered()
 
     gaps = (later - earlier for times in rollout.backend.scrape_times for earlier, later in itertools.pairwise(times))
