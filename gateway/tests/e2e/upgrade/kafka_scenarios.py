@@ -11,7 +11,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from e2e.harness import Node
+from e2e.harness import Node, free_port
 from e2e.prometheus.clients import wait_for
 from e2e.upgrade.queue_scenarios import queue_for_endpoints
 from e2e.upgrade.recording import Recording
@@ -109,6 +109,23 @@ def record_kafka_endpoints(recording: Recording, path: Path) -> None:
     broker.create_topic("corten.endpoints")
     node = start_with_topics(recording, broker, 2)
     queue_for_endpoints(recording, node)
+    with recording.finish(node, path) as archive:
+        archive.writestr("topics.json", broker.read_topics())
+        recording.add_storage(archive)
+
+
+def record_outbox(recording: Recording, path: Path) -> None:
+    """Records UDP messages that arrived while Kafka was down."""
+    broker = MockBroker()
+    node = start_with_topics(recording, broker, 2)
+    assert node.stop() == 0
+    node.environment["BROKER"] = f"127.0.0.1:{free_port()}"
+    node.start()
+
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        for line in recording.number_items("none/syslog-outbox"):
+            client.sendto(f"<14>1 - host app - - - {line}".encode(), ("127.0.0.1", node.ports["loki"]))
+    wait_for(lambda: node.metric("corten_queue_items") == 2, "the lines are in the outbox")
     with recording.finish(node, path) as archive:
         archive.writestr("topics.json", broker.read_topics())
         recording.add_storage(archive)

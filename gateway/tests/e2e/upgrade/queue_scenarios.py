@@ -94,6 +94,21 @@ def record_paused(recording: Recording, path: Path) -> None:
         recording.add_storage(archive)
 
 
+def record_accounts(recording: Recording, path: Path) -> None:
+    """Records a backlog that was set aside, because its endpoint got another URL and tenant."""
+    current = recording.config.read_text()
+    recording.config.write_text(current.replace("current", "earlier"))
+    node = recording.start_node(NO_DRAIN)
+    recording.send(node, "current", ["loki-aside"])
+    assert node.stop() == 0
+
+    recording.config.write_text(current)
+    node.start()
+    recording.send(node, "current", ["loki-down"])
+    with recording.finish(node, path) as archive:
+        recording.add_storage(archive)
+
+
 def queue_for_endpoints(recording: Recording, node: Node) -> None:
     recording.send(node, "none", ["write-east", "write-west"])
     recording.sent["none/write-east_relabeled"] = recording.sent.pop("none/write-east")

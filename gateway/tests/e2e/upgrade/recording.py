@@ -197,7 +197,8 @@ class Recording:
             self.send(node, "rejected", [f"{protocol}-invalid"], 1)
         self.send(node, "partial", ["logs-a", "logs-b"], 1)
         self.send(node, "replayed", ["write-a"], 1)
-        expected = {"invalid", "partial_success", "replayed"}
+        # In a cluster, the newer sample can be from another member.
+        expected = {"invalid", "partial_success", "out_of_order" if "cluster.enabled" in node.flags else "replayed"}
         wait_for(lambda: expected <= self.reasons(node), f"the dead letters have the reasons {expected}")
         wait_for(lambda: len(self.dead_letters(node, "rejected")) == len(PROTOCOLS), "every protocol has a dead letter")
 

@@ -75,6 +75,30 @@ def record_outgoing(recording: Recording, path: Path) -> None:
         recording.add_storage(archive)
 
 
+def record_revisions(recording: Recording, path: Path) -> None:
+    """Records WAL format 3: undecided traces and their logs, from before and after an edit of the next processor."""
+    current = recording.config.read_text()
+    recording.config.write_text(current.replace('"current"', '"earlier"'))
+    node = recording.start_node()
+
+    def send_trace(revision: str) -> None:
+        span, line = (
+            recording.number_items(f"sampler/{kind}-{revision}", 1)[0].replace(revision, "REVISION")
+            for kind in ("traces", "logs")
+        )
+        spans = [build_span(revision, span, status=ERROR)]
+        recording.post(node, "traces", None, build_traces("sampler", {"shop": spans}))
+        record = {"traceId": make_id(revision, 32), "body": {"stringValue": line}}
+        logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]}
+        recording.post(node, "logs", None, build_json("/v1/logs", "sampler", logs))
+
+    send_trace("earlier")
+    node.reload(current)
+    send_trace("current")
+    with recording.finish(node, path) as archive:
+        recording.add_storage(archive)
+
+
 def build_metric(name: str, kind: str, *values: int) -> Request:
     start = {"startTimeUnixNano": str(START_NANOSECONDS)}
     points = [{**start, "timeUnixNano": str(START_NANOSECONDS + value), "asInt": value} for value in values]

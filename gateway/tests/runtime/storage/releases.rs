@@ -13,7 +13,8 @@ mod queues;
 mod recording;
 mod state;
 
-/// The commit of 0.3.0, whose recordings cover the most kinds of stored data.
-const RELEASE_0_3_0: &str = "c750e4edb";
+const RELEASE_0_4_0: &str = "de319575e";
+/// The commits whose recordings cover every kind of data that they store.
+const RELEASES_SINCE_0_3_0: [&str; 2] = ["c750e4edb", RELEASE_0_4_0];
 
 const EXPERIMENTAL: &str = "--stability.level=experimental";

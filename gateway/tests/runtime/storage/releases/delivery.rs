@@ -64,6 +64,21 @@ async fn kafka_messages_of_c750e4edb_are_delivered() {
     check_kafka("c750e4edb").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_de319575e_is_delivered_by_a_single_node() {
+    check_single_node("de319575e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_de319575e_is_delivered_by_a_cluster_member() {
+    check_cluster_member("de319575e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_messages_of_de319575e_are_delivered() {
+    check_kafka("de319575e").await;
+}
+
 async fn check_single_node(commit: &str) {
     let recording = Recording::extract(commit, "wal.zip");
     let node = UpgradedNode::start(&recording, &["config.alloy"], &[]).await;

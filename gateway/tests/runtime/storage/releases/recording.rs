@@ -37,6 +37,8 @@ pub(super) struct Recording {
 
 impl Recording {
     pub(super) fn extract(commit: &str, archive: &str) -> Self {
+        // A test that fails shows which release it had reached.
+        println!("opening {archive} of {commit}");
         let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/runtime/storage/releases");
         let release = releases.join(commit);
         let directory = tempfile::tempdir().unwrap();
