@@ -18,7 +18,8 @@ def send_requests(bed, first):
     numbers = range(first, first + 5 * len(NODES))
     for number in numbers:
         bed.send_lines(STREAMS, [number], number % len(NODES))
-        bed.send_samples([4 * number], number % len(NODES))
+        # The 120 requests span the four hours before the start. Samples in the future would be refused.
+        bed.send_samples([2 * number], number % len(NODES))
     return numbers.stop
 
 
