@@ -152,6 +152,12 @@ impl StatefulProcessor for Aggregator {
             None => worker.blocked_bytes = 0,
         }
 
+        // No flush runs while outputs are refused, but groups still arrive and leave.
+        if step.refusal().is_some() && worker.next_tick <= Instant::now() {
+            worker.next_tick = Instant::now() + TICK;
+            worker.publish_counts();
+        }
+
         let ring = placement.fingerprint();
         let previous = worker.placement.replace(placement);
         if previous.is_some_and(|previous| previous.fingerprint() != ring) {
@@ -241,9 +247,7 @@ impl StatefulProcessor for Aggregator {
             return Ok(Flushed::Part);
         }
 
-        let table = &worker.store.table;
-        worker.input_series.set(table.input_count());
-        worker.output_series.set(table.output_count());
+        worker.publish_counts();
         worker.acknowledge(step);
         worker.release_revisions(&self.component, step);
         if step.outbox().is_empty() && step.is_caught_up() {
@@ -262,6 +266,11 @@ impl TenantWorker {
     /// Resumes the ticks, after a change that may have made a group due.
     pub(super) fn wake(&mut self) {
         self.wake_time = WakeTime::NextTick;
+    }
+
+    fn publish_counts(&mut self) {
+        self.input_series.set(self.store.table.input_count());
+        self.output_series.set(self.store.table.output_count());
     }
 
     fn release_revisions(&mut self, component: &Component, step: &Step) {
