@@ -186,19 +186,15 @@ impl Wal {
         })
     }
 
-    /// Raises or lowers the format, so that 0.3.0 refuses the WAL while it would send records
-    /// through the wrong processors. The format stays across restarts. This blocks.
-    pub fn set_has_earlier_revisions(&self, has_earlier_revisions: bool) -> std::io::Result<()> {
+    /// Raises or lowers the format, so that 0.3.0 refuses the WAL while it would misread it. The
+    /// format stays across restarts. This blocks.
+    pub fn require_newest_format(&self, is_required: bool) -> std::io::Result<()> {
         let shared = &self.inner.shared;
         // Another process may have the directory by now.
         if shared.is_closed() {
             return Ok(());
         }
-        let format = if has_earlier_revisions {
-            NEWEST_FORMAT
-        } else {
-            FORMAT
-        };
+        let format = if is_required { NEWEST_FORMAT } else { FORMAT };
         version::set(&shared.options.path, format)
     }
 

@@ -57,11 +57,11 @@ pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;
 pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
-pub(crate) use queue_key::revisions_name;
 pub use queue_key::{
     QueueKey, QueueKind, QueueLocation, capped_letters_name, component_of, dead_letters_name,
     exact_name, exporter_type, set_aside_from, set_aside_name,
 };
+pub(crate) use queue_key::{is_sampler_logs, revisions_name};
 pub(crate) use revision::{
     GenerationEnd, PinnedProcessor, RevisionHop, RevisionHops, copy_marks, unmarked_attributes,
 };

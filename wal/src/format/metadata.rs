@@ -13,7 +13,7 @@ use crate::index::window::AckedRange;
 pub(crate) const FORMAT: u32 = 2;
 
 /// The newest format that this release reads. It has the same layout, and a WAL has it only while
-/// [some records need it](crate::Wal::set_has_earlier_revisions).
+/// [its contents need it](crate::Wal::require_newest_format).
 pub(crate) const NEWEST_FORMAT: u32 = 3;
 
 /// The key prefix of request key entries, which can be very numerous.

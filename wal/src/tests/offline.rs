@@ -61,10 +61,9 @@ fn exported(path: &Path, queue: &str) -> Vec<u64> {
 #[test]
 fn list_reports_a_raised_and_a_lowered_format() {
     let directory = folder();
-    for (has_earlier_revisions, format) in [(true, 3), (false, 2)] {
+    for (is_required, format) in [(true, 3), (false, 2)] {
         let wal = open(directory.path());
-        wal.set_has_earlier_revisions(has_earlier_revisions)
-            .unwrap();
+        wal.require_newest_format(is_required).unwrap();
         drop(wal);
         assert_eq!(offline::list(directory.path()).unwrap().format, format);
     }

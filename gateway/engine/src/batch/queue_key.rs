@@ -313,6 +313,15 @@ pub fn component_of(destination: &str) -> &str {
         .map_or(destination, |(component, _)| component)
 }
 
+/// Whether a queue is for logs that wait in a tail sampler.
+pub(crate) fn is_sampler_logs(queue: &str) -> bool {
+    let QueueKind::Data { owner, signal, .. } = QueueKind::parse(queue) else {
+        return false;
+    };
+    let name = owner.rsplit('/').next().unwrap_or_default();
+    signal == Signal::Logs && name.starts_with("otelcol.processor.tail_sampling.")
+}
+
 /// Precedes the number in the name of a destination's queues that were set aside.
 const SET_ASIDE: &str = "~previous-";
 

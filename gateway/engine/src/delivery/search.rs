@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use super::{DeadLetterSelection, DeadLetters, batch_of, record::StoredRecord};
 use crate::{
-    batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, Signal},
+    batch::{Batch, BatchContext, OtlpPayload, Payload, QueueKey, Signal, is_sampler_logs},
     trace_tracker::{TraceId, log_trace_id, trace_id},
 };
 
@@ -109,13 +109,6 @@ pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
 
     result.is_whole = true;
     Ok(result)
-}
-
-fn is_sampler_logs(queue: &str) -> bool {
-    QueueKey::parse(queue).is_some_and(|(component, key)| {
-        let name = component.rsplit('/').next().unwrap_or_default();
-        key.signal == Signal::Logs && name.starts_with("otelcol.processor.tail_sampling.")
-    })
 }
 
 fn add_pending_spans(

@@ -31,7 +31,7 @@ use crate::{
         DeadLetter, DeadLetters, NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL, batch_of,
         record_of, record_of_frame,
     },
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, FormatFlag},
     ingest::{PROGRESS_PREFIX, remove_journal},
     ledger::DEAD_LETTERED,
     services::QueueCharge,
@@ -66,6 +66,8 @@ pub struct InputBacklog {
     recent: Mutex<RecentRequests>,
     waiting: WaitingInput,
     now: fn() -> SystemTime,
+    /// See [`InputBacklog::with_unused_signal`].
+    unused_signal: Option<Signal>,
 }
 
 struct RunningWorker {
@@ -115,6 +117,7 @@ impl InputBacklog {
             capacity: Mutex::default(),
             recent: Mutex::default(),
             now: SystemTime::now,
+            unused_signal: None,
         }
     }
 
@@ -122,6 +125,16 @@ impl InputBacklog {
     #[must_use]
     pub fn with_clock(self, now: fn() -> SystemTime) -> Self {
         Self { now, ..self }
+    }
+
+    /// Removes the queues of a signal that only an earlier configuration accepted, once they are
+    /// empty.
+    #[must_use]
+    pub fn with_unused_signal(self, unused_signal: Option<Signal>) -> Self {
+        Self {
+            unused_signal,
+            ..self
+        }
     }
 
     /// Starts a worker for each existing and future queue. Returns after `stop` is cancelled and
@@ -190,6 +203,8 @@ impl InputBacklog {
                     self.remove_unused_counters();
                     // The instance that this one replaced may have opened a queue while it stopped.
                     self.open_leftovers().await?;
+                    let services = self.ctx.services();
+                    services.shared_state::<FormatFlag>().write(services).await;
                 }
                 () = self.opened.notified() => {}
                 () = rescan.notified() => self.open_leftovers().await?,
@@ -242,8 +257,10 @@ impl InputBacklog {
             || services.queue_memory().is_scarce(self.ctx.id());
         let timeout = services.tenants().idle_timeout();
 
-        for (key, worker) in running.iter_mut().filter(|(key, _)| !key.tenant.is_none()) {
+        for (key, worker) in running {
             worker.stop_if_idle(match (is_crowded, exporting.contains(key)) {
+                _ if self.unused_signal == Some(key.signal) => Duration::ZERO,
+                _ if key.tenant.is_none() => Duration::MAX,
                 (true, true) => CROWDED_IDLE_TIMEOUT,
                 (true, false) => CROWDED_IDLE_TIMEOUT.min(timeout),
                 (false, true) => Duration::MAX,
@@ -362,6 +379,8 @@ impl InputBacklog {
         let queue = opened.await.unwrap_or(Err(wal::Error::Closed))?;
 
         let services = self.ctx.services();
+        let format = services.shared_state::<FormatFlag>();
+        format.cover_queue(services.wal(), &queue).await;
         services.tenants().attach_queue(&key.tenant, &queue);
         let charge = services.queue_memory().charge_queue(self.ctx.id());
         charge.set_active(true);

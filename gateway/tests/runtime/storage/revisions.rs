@@ -645,6 +645,42 @@ async fn format_is_raised_only_while_an_earlier_revision_has_data() {
 }
 
 #[tokio::test]
+async fn format_is_raised_until_a_sampler_has_no_log_queue() {
+    let mut pipeline = TracePipeline::new().await;
+    // The short timeout makes sweeps frequent. It does not apply to data without a tenant.
+    let blocks = sampler("first", RELEASE, OUT) + "tenancy { idle_timeout = \"1s\" }\n";
+    let with_logs = pipeline
+        .configuration(FIRST, &blocks)
+        .replacen("output {", &format!("output {{\nlogs = [{FIRST}]\n"), 1)
+        .replace(
+            &format!("output {{ traces = [{OUT}]"),
+            &format!("other_logs_to = []\noutput {{\nlogs = [{OUT}]\ntraces = [{OUT}]"),
+        );
+    pipeline.restart_with(&with_logs).await;
+    assert_eq!(pipeline.format(), "2");
+
+    let record = serde_json::json!({"traceId": "01".repeat(16)});
+    let body = serde_json::json!({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]});
+    let headers = [("content-type", "application/json")];
+    let (receiver, body) = (&pipeline.receiver, body.to_string());
+    let response = http_request(receiver, Method::POST, "/v1/logs", &headers, body);
+    assert_eq!(response.await.unwrap().0, 200);
+    assert_eq!(pipeline.format(), "3");
+    pipeline.restart_with(&with_logs).await;
+    assert_eq!(pipeline.format(), "3");
+
+    pipeline.reload(FIRST, &blocks).await;
+    until("the format is lowered", async || pipeline.format() == "2").await;
+    pipeline.kill().await;
+    let mut list = corten();
+    list.args(["wal", "list", "--storage.path"]);
+    let listed = list.arg(pipeline.storage()).output().unwrap();
+    let queues = String::from_utf8(listed.stdout).unwrap();
+    assert!(queues.starts_with("format 2"), "{queues}");
+    assert!(!queues.contains("first/logs/"), "{queues}");
+}
+
+#[tokio::test]
 async fn samplers_and_a_destination_share_one_stored_copy() {
     let mut pipeline = TracePipeline::new().await;
     let blocks = sampler("first", HOLD, OUT) + &sampler("second", HOLD, MASK) + &mask(OUT);

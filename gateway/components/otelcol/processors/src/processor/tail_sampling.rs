@@ -368,7 +368,11 @@ impl Component {
         sampled_logs: Fanout,
     ) -> Result<Self, ComponentError> {
         let (conditions, policies) = arguments.policies()?;
-        let backlog = Arc::new(InputBacklog::new(ctx.clone()).with_clock(support::clock::now));
+        let accepts_logs = arguments.other_logs_to.is_some();
+        let backlog = InputBacklog::new(ctx.clone())
+            .with_clock(support::clock::now)
+            .with_unused_signal((!accepts_logs).then_some(Signal::Logs));
+        let backlog = Arc::new(backlog);
         let is_clustered = arguments.has_clustering() && ctx.services().cluster().is_clustered();
         let routing = is_clustered.then(|| {
             Arc::new(SpanRouting::new(
@@ -381,7 +385,6 @@ impl Component {
         let transfer = routing
             .as_ref()
             .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone()))));
-        let accepts_logs = arguments.other_logs_to.is_some();
         let log_metrics = if accepts_logs {
             LogMetrics::new(&ctx)
         } else {
