@@ -1,7 +1,7 @@
 """Scrapes stay in their zone through the loss of a zone, a rollout and an upgrade.
 
-Prometheus has no out-of-order window, and must store every sample and reject none. `OLD=PATH` is an existing binary
-of the last release.
+Prometheus has no out-of-order window, and must store every sample and reject none, unless the nodes disagree about a
+target's zone. `OLD=PATH` is an existing binary of the last release.
 """
 
 import collections
@@ -81,6 +81,9 @@ class ZonedTier(Tier):
         result = self.prometheus.query("scraped[1h]")
         return {int(series["metric"]["instance"]): [at for at, _ in series["values"]] for series in result}
 
+    def longest_gap(self):
+        return max(b - a for times in self.stored_times().values() for a, b in itertools.pairwise(times))
+
     def assert_scrapes_are_local(self, rounds, kinds=("metrics",)):
         self.wait_for_new_samples()
         start = time.time()
@@ -155,8 +158,7 @@ def roll_out_zones(testbed, binary_without_zones):
         tier.prometheus.start()
         tier.wait_for_new_samples()
     tier.assert_all_stored()
-    gap = max(b - a for times in tier.stored_times().values() for a, b in itertools.pairwise(times))
-    assert gap <= 2 * INTERVAL + JITTER
+    assert tier.longest_gap() <= 2 * INTERVAL + JITTER
 
 
 def test_rollout(testbed, corten):
@@ -167,8 +169,8 @@ def test_rollout_from_the_last_release(testbed, released):
     roll_out_zones(testbed, released)
 
 
-def test_zone_change(testbed):
-    """All targets move to one zone while Prometheus is down."""
+def move_targets_to_one_zone(testbed, seconds_between_reloads):
+    """Prometheus is down during the reloads."""
     tier = ZonedTier(testbed, flags={"cluster.balance-interval": "0s"})
     tier.clients = {}
     for node in tier.nodes:
@@ -179,11 +181,24 @@ def test_zone_change(testbed):
     tier.stop_prometheus()
     tier.wait_for_new_samples()
     tier.wait_for_new_samples()
-    # The new owner is last, so that no target has two owners.
+    # The new owner is last, so that no target has two owners until stand-ins start.
     for node in reversed(tier.nodes):
         node.reload(node.config.read_text().replace('"TARGETS"', '"MOVED"'))
-        time.sleep(INTERVAL / 2)
+        time.sleep(seconds_between_reloads)
     tier.wait_for_new_samples()
     tier.prometheus.start()
     tier.wait_for_new_samples()
-    tier.assert_all_stored()
+    return tier
+
+
+def test_zone_change(testbed):
+    move_targets_to_one_zone(testbed, seconds_between_reloads=0).assert_all_stored()
+
+
+def test_slow_zone_change_leaves_no_gap(testbed):
+    """Stand-ins scrape a target once for each of its zones, so Prometheus rejects the second sample of an interval."""
+    tier = move_targets_to_one_zone(testbed, seconds_between_reloads=3 * INTERVAL)
+    ended = time.time()
+    wait_for(lambda: len(tier.stored_times()) == len(TARGET_ZONES), "every target is stored")
+    wait_for(lambda: all(times[-1] > ended for times in tier.stored_times().values()), "the backlogs are delivered")
+    assert tier.longest_gap() <= 2 * INTERVAL + JITTER
