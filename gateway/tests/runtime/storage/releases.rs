@@ -13,8 +13,9 @@ mod queues;
 mod recording;
 mod state;
 
+const RELEASE_0_3_0: &str = "c750e4edb";
 const RELEASE_0_4_0: &str = "de319575e";
 /// The commits whose recordings cover every kind of data that they store.
-const RELEASES_SINCE_0_3_0: [&str; 2] = ["c750e4edb", RELEASE_0_4_0];
+const RELEASES_SINCE_0_3_0: [&str; 2] = [RELEASE_0_3_0, RELEASE_0_4_0];
 
 const EXPERIMENTAL: &str = "--stability.level=experimental";

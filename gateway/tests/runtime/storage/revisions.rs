@@ -648,7 +648,7 @@ async fn format_is_raised_only_while_an_earlier_revision_has_data() {
 async fn format_is_raised_until_a_sampler_has_no_log_queue() {
     let mut pipeline = TracePipeline::new().await;
     // The short timeout makes sweeps frequent. It does not apply to data without a tenant.
-    let blocks = sampler("first", RELEASE, OUT) + "tenancy { idle_timeout = \"1s\" }\n";
+    let blocks = sampler("first", RELEASE, OUT) + "tenancy { idle_timeout = \"10s\" }\n";
     let with_logs = pipeline
         .configuration(FIRST, &blocks)
         .replacen("output {", &format!("output {{\nlogs = [{FIRST}]\n"), 1)

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::{
-    RELEASE_0_4_0, RELEASES_SINCE_0_3_0, delivery::check_delivery, kafka::restore_topics,
-    node::UpgradedNode, recording::Recording,
+    RELEASE_0_3_0, RELEASE_0_4_0, RELEASES_SINCE_0_3_0, delivery::check_delivery,
+    kafka::restore_topics, node::UpgradedNode, recording::Recording,
 };
 
 /// The window of the recording, in which no hash expires.
@@ -125,10 +125,9 @@ async fn start_edited(commit: &str, old: &str, new: &str) -> (Recording, Upgrade
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edited_rule_does_not_delete_the_backlog() {
-    for commit in RELEASES_SINCE_0_3_0 {
-        let (recording, node) = start_edited(commit, ".*east.*", ".*east/.*").await;
-        node.expect_exactly(&recording.expected().undelivered).await;
-    }
+    // Later releases record the endpoint, so the new URL is a takeover, to which the rule applies.
+    let (recording, node) = start_edited(RELEASE_0_3_0, ".*east.*", ".*east/.*").await;
+    node.expect_exactly(&recording.expected().undelivered).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +174,7 @@ async fn outbox_is_written_to_kafka_and_delivered() {
     let files = ["outbox.alloy", "outputs.alloy", "kafka_log.alloy"];
     let node = UpgradedNode::start_with(&recording, &files, &[], &[("BROKER", &broker)]).await;
     node.expect_exactly(&recording.expected().undelivered).await;
-    let has_moved = async || node.get("/metrics").await.contains(r#"outcome="moved""#);
+    let has_moved = async || node.get("/metrics").await.contains(r#"reason="moved""#);
     test_support::eventually(has_moved).await;
 }
 
