@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.suite("tenant-idle", part="tenants"), pytest.mark.opti
 
 CLIENTS = 8
 
-# Covers the last span metrics, and the WAL's cleanup after them.
-SETTLE_SECONDS = 90
+# Covers the last span metrics, and the removal of a tenant's usage counters ten minutes after its last request.
+SETTLE_SECONDS = 630
 
 
 def send_once(gateway, numbers):
