@@ -4,6 +4,7 @@ pub(crate) mod appender;
 pub(crate) mod cleaner;
 pub(crate) mod counter;
 pub(crate) mod fetch;
+mod format_requirement;
 pub(crate) mod group;
 pub(crate) mod linger;
 pub(crate) mod manage;
@@ -31,9 +32,8 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{CommitError, Error, OpenError};
-use crate::format::metadata::{FORMAT, NEWEST_FORMAT};
 use crate::format::record::{HEADER, LARGE, Record, UnsequencedRecord};
-use crate::format::{segment, version};
+use crate::format::segment;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::ReadRange;
 use crate::log::cleaner::CleanerThread;
@@ -186,16 +186,11 @@ impl Wal {
         })
     }
 
-    /// Raises or lowers the format, so that 0.3.0 refuses the WAL while it would misread it. The
-    /// format stays across restarts. This blocks.
-    pub fn require_newest_format(&self, is_required: bool) -> std::io::Result<()> {
-        let shared = &self.inner.shared;
-        // Another process may have the directory by now.
-        if shared.is_closed() {
-            return Ok(());
-        }
-        let format = if is_required { NEWEST_FORMAT } else { FORMAT };
-        version::set(&shared.options.path, format)
+    /// Sets whether 0.3.0 would misread some records, apart from those of the
+    /// [queues that need the newest format](Options::needs_newest_format). The format stays across
+    /// restarts, and is not lowered before the first call. This blocks.
+    pub fn require_newest_format(&self, is_required: bool) -> Result<(), Error> {
+        self.submit_job(|reply| WriterJob::RequireFormat { is_required, reply })?
     }
 
     /// Whether commits with a key are deduplicated.

@@ -117,6 +117,9 @@ pub struct Options {
     /// How long a deduplication key is kept; zero disables deduplication. Clients stop retrying
     /// within minutes: the official SDKs after one, the Collector's exporters after five.
     pub request_age: Duration,
+    /// Selects by name the queues that 0.3.0 would misread. While one exists, the WAL has the newest
+    /// format, which that release refuses.
+    pub needs_newest_format: fn(&str) -> bool,
 }
 
 /// The minimum memtable memory. Below it RocksDB mostly writes small files.
@@ -210,6 +213,7 @@ impl Options {
             behind_bytes: 32 << 20,
             request_keys_max: 1 << 20,
             request_age: Duration::ZERO,
+            needs_newest_format: |_| false,
         }
     }
 }

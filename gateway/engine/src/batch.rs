@@ -59,7 +59,7 @@ pub use prometheus::PrometheusPayload;
 pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{
     QueueKey, QueueKind, QueueLocation, capped_letters_name, component_of, dead_letters_name,
-    exact_name, exporter_type, set_aside_from, set_aside_name,
+    exact_name, exporter_type, needs_newest_wal_format, set_aside_from, set_aside_name,
 };
 pub(crate) use queue_key::{is_sampler_logs, revisions_name};
 pub(crate) use revision::{

@@ -467,6 +467,7 @@ async fn open_wal(
 ) -> Result<Result<wal::Wal, wal::OpenError>, CommandError> {
     let mut storage = wal::Options::new(path).within(memory.limit()).on_its_disk();
     storage.budget_bytes = options.storage_budget;
+    storage.needs_newest_format = engine::batch::needs_newest_wal_format;
     let window = options.repeat_window.filter(|window| !window.is_zero());
     storage.request_age = window.unwrap_or(engine::ingest::DEFAULT_DEDUPLICATION_WINDOW);
     let mut limits = wal::SharedDiskLimits::default();

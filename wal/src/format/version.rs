@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::atomic_file::replace_file;
+use crate::atomic_file::{replace_file, sync_directory};
 use crate::error::OpenError;
 use crate::format::metadata::{FORMAT, NEWEST_FORMAT};
 
@@ -46,7 +46,8 @@ pub(crate) fn set(path: &Path, version: u32) -> io::Result<()> {
 
     replace_file(&path.join(FILE), 0o666, |file| {
         writeln!(file, "{PREFIX}{version}")
-    })
+    })?;
+    sync_directory(path)
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ impl WalWriter {
     pub(crate) fn create(&mut self, name: &str, limits: QueueLimits) -> Result<u32, Error> {
         self.ensure_writable()
             .map_err(|error| Error::Store(error.to_string()))?;
+        self.raise_format_for(name)?;
 
         let mut index = self.shared.index();
         if let Some(id) = index.queue_id(name) {
@@ -140,6 +141,7 @@ impl WalWriter {
         }
         // Only after the write, because a failure restores the queue and its streams.
         self.shared.index().discarded.extend(orphans);
+        self.lower_format_after(&stats.name);
         Ok(Some(stats))
     }
 }

@@ -55,6 +55,11 @@ pub(crate) enum WriterJob {
         names: Vec<(String, String)>,
         reply: SyncSender<Result<(), Error>>,
     },
+    /// See [`crate::Wal::require_newest_format`].
+    RequireFormat {
+        is_required: bool,
+        reply: SyncSender<Result<(), Error>>,
+    },
     /// Drop the queue's undispatched records that are older than the steady time `before_ms`.
     Expire {
         id: u32,
@@ -112,6 +117,8 @@ pub(crate) struct WalWriter {
     pub(crate) high_watermark: HighWatermark,
     pub(crate) trimmer: Trimmer,
     pub(crate) reopen_state: Option<ReopenState>,
+    /// Whether the records are known not to need the newest format.
+    pub(super) may_lower_format: bool,
 }
 
 impl WalWriter {
@@ -144,6 +151,7 @@ impl WalWriter {
             high_watermark,
             trimmer,
             reopen_state: None,
+            may_lower_format: false,
         }
     }
 
@@ -173,6 +181,9 @@ impl WalWriter {
                 }
                 Ok(WriterJob::Rename { names, reply }) => {
                     let _ = reply.send(self.rename(&names));
+                }
+                Ok(WriterJob::RequireFormat { is_required, reply }) => {
+                    let _ = reply.send(self.require_newest_format(is_required));
                 }
                 Ok(WriterJob::SyncProgress { reply }) => {
                     self.write_progress(true);

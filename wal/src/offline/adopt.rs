@@ -10,7 +10,9 @@ use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait_for_commit};
 use crate::error::Error;
+use crate::format::metadata::NEWEST_FORMAT;
 use crate::format::record::{Record, StoredRecord, from_millis};
+use crate::format::version;
 use crate::index::counts::Counts;
 use crate::index::dispatch::ReadRange;
 use crate::index::ledger::{Outcome, REQUEUED};
@@ -104,6 +106,11 @@ pub fn adopt_in_order(
     let (source, identity) = open_with_identity(&options)?;
 
     let target = Wal::open(Options::new(path))?;
+    if version::check(from)? == Some(NEWEST_FORMAT) {
+        target
+            .require_newest_format(true)
+            .map_err(|error| wal_failure("raise the WAL's format", &error))?;
+    }
     let remainders =
         prepare(&source, &target).map_err(|error| wal_failure("prepare the adoption", &error))?;
     transfer_records(

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::{copy, folder, next, open, options, queue};
 use crate::format::metadata::{FORMAT, MetadataKey, NEWEST_FORMAT};
+use crate::format::version;
 use crate::{OpenError, Outcome, Position, Wal, offline};
 
 /// Copies the fixture of a format.
@@ -65,6 +66,74 @@ fn format_2_opens_intact() {
     for (line, record) in (1..).zip(records) {
         let text = String::from_utf8_lossy(&record.payload);
         assert!(text.contains(&format!("golden line {line}")), "{text}");
+    }
+}
+
+fn open_with_new_queues(path: &Path) -> Wal {
+    let mut options = options(path);
+    options.needs_newest_format = |name| name.starts_with("new");
+    Wal::open(options).unwrap()
+}
+
+fn format_of(path: &Path) -> u32 {
+    version::check(path).unwrap().unwrap()
+}
+
+#[test]
+fn format_is_raised_from_the_first_queue_that_needs_it_to_the_last() {
+    let directory = folder();
+    let wal = open_with_new_queues(directory.path());
+    wal.require_newest_format(false).unwrap();
+    queue(&wal, "old");
+    assert_eq!(format_of(directory.path()), 2);
+
+    queue(&wal, "new-1");
+    assert_eq!(format_of(directory.path()), 3);
+    queue(&wal, "new-2");
+    wal.require_newest_format(false).unwrap();
+    wal.remove_queue("new-1").unwrap();
+    assert_eq!(format_of(directory.path()), 3);
+    wal.remove_unused_queue("new-2").unwrap().unwrap();
+    assert_eq!(format_of(directory.path()), 2);
+}
+
+#[test]
+fn format_is_not_lowered_while_records_may_need_it() {
+    for is_required in [None, Some(true)] {
+        let directory = folder();
+        let wal = open_with_new_queues(directory.path());
+        if let Some(is_required) = is_required {
+            wal.require_newest_format(is_required).unwrap();
+        }
+        queue(&wal, "new");
+        wal.remove_queue("new").unwrap();
+        assert_eq!(format_of(directory.path()), 3, "{is_required:?}");
+    }
+}
+
+#[test]
+fn queue_is_not_created_unless_the_format_can_be_raised() {
+    let directory = folder();
+    let wal = open_with_new_queues(directory.path());
+    let obstacle = directory.path().join("format.new");
+    fs::create_dir(&obstacle).unwrap();
+    let error = wal.queue("new", Default::default()).unwrap_err();
+    assert!(error.to_string().contains("format version file"), "{error}");
+    assert!(wal.find_queue("new").is_none());
+
+    fs::remove_dir(&obstacle).unwrap();
+    queue(&wal, "new");
+    assert_eq!(format_of(directory.path()), 3);
+}
+
+#[test]
+fn adoption_raises_the_format_to_that_of_the_source() {
+    for (name, format) in [("old", 2), ("new", 3)] {
+        let (source, target) = (folder(), folder());
+        queue(&open_with_new_queues(source.path()), name);
+        open(target.path()).close();
+        offline::adopt(target.path(), source.path()).unwrap();
+        assert_eq!(format_of(target.path()), format);
     }
 }
 

@@ -322,6 +322,12 @@ pub(crate) fn is_sampler_logs(queue: &str) -> bool {
     signal == Signal::Logs && name.starts_with("otelcol.processor.tail_sampling.")
 }
 
+/// Whether 0.3.0 would misread a queue. It takes a tail sampler's log queue, even an empty one, for
+/// a span queue, and the sampler then fails. It delivers an outbox ahead of the backlog in Kafka.
+pub fn needs_newest_wal_format(queue: &str) -> bool {
+    is_sampler_logs(queue) || QueueKind::parse(queue).location().is_outbox()
+}
+
 /// Precedes the number in the name of a destination's queues that were set aside.
 const SET_ASIDE: &str = "~previous-";
 

@@ -20,7 +20,7 @@ mod table;
 mod text;
 
 pub(super) use capture::{CapturedRevision, GraphView};
-pub(crate) use format::FormatFlag;
+pub(super) use format::FormatFlag;
 pub(super) use generation::GenerationChange;
 pub(super) use last_block::{LastBlock, RemovedComponent};
 pub(super) use rebuild::RevisionBuilder;

@@ -31,7 +31,7 @@ use crate::{
         DeadLetter, DeadLetters, NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL, batch_of,
         record_of, record_of_frame,
     },
-    graph::{ComponentContext, ComponentError, FormatFlag},
+    graph::{ComponentContext, ComponentError},
     ingest::{PROGRESS_PREFIX, remove_journal},
     ledger::DEAD_LETTERED,
     services::QueueCharge,
@@ -203,8 +203,6 @@ impl InputBacklog {
                     self.remove_unused_counters();
                     // The instance that this one replaced may have opened a queue while it stopped.
                     self.open_leftovers().await?;
-                    let services = self.ctx.services();
-                    services.shared_state::<FormatFlag>().write(services).await;
                 }
                 () = self.opened.notified() => {}
                 () = rescan.notified() => self.open_leftovers().await?,
@@ -379,8 +377,6 @@ impl InputBacklog {
         let queue = opened.await.unwrap_or(Err(wal::Error::Closed))?;
 
         let services = self.ctx.services();
-        let format = services.shared_state::<FormatFlag>();
-        format.cover_queue(services.wal(), &queue).await;
         services.tenants().attach_queue(&key.tenant, &queue);
         let charge = services.queue_memory().charge_queue(self.ctx.id());
         charge.set_active(true);

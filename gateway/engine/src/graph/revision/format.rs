@@ -1,12 +1,11 @@
-//! Makes 0.3.0 refuse a WAL that it would misread. That version would send the data of earlier
-//! revisions through the wrong processors. It takes a tail sampler's log queue, even an empty one,
-//! for a span queue, and the sampler then fails.
+//! Makes 0.3.0 refuse the WAL while it holds data of earlier revisions. That version ignores the
+//! marks of records, and would send the data through the wrong processors.
 
 use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{batch::is_sampler_logs, services::Services};
+use crate::services::Services;
 
 /// Whether a component has data of a revision with another text than the running one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +18,7 @@ pub(super) enum EarlierData {
 
 /// The format that the components of the process need.
 #[derive(Default)]
-pub(crate) struct FormatFlag {
+pub(in crate::graph) struct FormatFlag {
     /// The entry of a stopped component stays, because its data does.
     components: Mutex<HashMap<Arc<str>, EarlierData>>,
     /// The last value that was written.
@@ -35,37 +34,25 @@ impl FormatFlag {
         };
     }
 
-    /// Raises or lowers the WAL's format, if the reports and the queues require that.
-    pub(crate) async fn write(&self, services: &Services) {
-        let Some(wal) = services.opened_wal() else {
-            return;
-        };
+    /// Raises or lowers the WAL's format, if the reports require that.
+    pub(in crate::graph) async fn write(&self, services: &Services) {
         let mut written = self.written.lock().await;
         let data = self.components.lock().values().copied().max();
-        let is_needed =
-            data == Some(EarlierData::Present) || !wal.queue_names(is_sampler_logs).is_empty();
-        if is_needed || data != Some(EarlierData::Unknown) {
-            set_format(wal, &mut written, is_needed).await;
+        let is_present = data == Some(EarlierData::Present);
+        if data == Some(EarlierData::Unknown) || *written == Some(is_present) {
+            return;
         }
-    }
+        let Some(wal) = services.opened_wal().cloned() else {
+            return;
+        };
 
-    /// Raises the WAL's format if a new queue requires that.
-    pub(crate) async fn cover_queue(&self, wal: &wal::Wal, queue: &wal::Queue) {
-        if is_sampler_logs(queue.name()) {
-            set_format(wal, &mut *self.written.lock().await, true).await;
+        let result = wal::spawn_blocking(move || wal.require_newest_format(is_present)).await;
+        *written = None;
+        match result {
+            Ok(Ok(())) => *written = Some(is_present),
+            // Both happen only during a shutdown.
+            Ok(Err(wal::Error::Closed)) | Err(_) => {}
+            Ok(Err(error)) => tracing::warn!("failed to update the WAL's format: {error}"),
         }
-    }
-}
-
-async fn set_format(wal: &wal::Wal, written: &mut Option<bool>, is_newest: bool) {
-    if *written == Some(is_newest) {
-        return;
-    }
-    let wal = wal.clone();
-    match wal::spawn_blocking(move || wal.require_newest_format(is_newest)).await {
-        Ok(Ok(())) => *written = Some(is_newest),
-        Ok(Err(error)) => tracing::warn!("failed to update the WAL's format file: {error}"),
-        // It is cancelled only when the runtime shuts down.
-        Err(_) => {}
     }
 }
