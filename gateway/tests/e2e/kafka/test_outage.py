@@ -143,3 +143,27 @@ def test_adopted_outbox_is_written_before_newer_scrapes(testbed):
     brokers[0].start(wait=False)
     targets.wait(20)
     expect_stored(prometheus, targets.scrapes() - in_flight)
+
+
+def test_last_release_refuses_the_wal_until_the_outbox_is_written(testbed, corten, released):
+    brokers, targets, prometheus = Brokers(testbed), Targets(testbed), Prometheus(testbed)
+    prometheus.start()
+    brokers[0].kill()
+    node = testbed.node(configuration(brokers, targets.address, prometheus))
+    targets.wait(5)
+    before_stop = targets.scrapes()
+    targets.wait(2)
+    assert node.stop(90) == 0
+
+    node.binary = released
+    assert node.start(wait=False).wait() != 0
+    assert "format 3" in node.output().rpartition("starting Corten")[2]
+
+    node.binary = corten
+    node.start()
+    brokers[0].start(wait=False)
+    eventually(lambda: (node.storage / "format").read_text().endswith("format 2\n"), "the format is lowered")
+    assert node.stop(90) == 0
+    node.binary = released
+    node.start()
+    expect_stored(prometheus, before_stop)
