@@ -9,6 +9,11 @@ use crate::log::writer::WalWriter;
 impl WalWriter {
     pub(super) fn require_newest_format(&mut self, is_required: bool) -> Result<(), Error> {
         self.may_lower_format = !is_required;
+        if !is_required {
+            // After a failed removal, the index lacks the queue until the store is reopened.
+            self.ensure_open()
+                .map_err(|error| Error::Store(error.to_string()))?;
+        }
         self.update_format()
     }
 

@@ -58,6 +58,14 @@ impl Services {
             else {
                 return;
             };
+            // An empty outbox would prevent a rollback for as long as its owner has dead letters.
+            let queues = removed.values().flat_map(|leftovers| &leftovers.queues);
+            for name in queues {
+                if QueueKind::parse(name).location().is_outbox() {
+                    self.ledger().retire_queue(name).await;
+                }
+            }
+
             removed.retain(|name, leftovers| !leftovers.has_data && !is_awaited(name));
             unused_since.retain(|name, (activity, _)| {
                 let leftovers = removed.get(name);

@@ -78,6 +78,23 @@ fn removed_exporter_is_released_after_a_restart() {
 }
 
 #[test]
+fn empty_outbox_of_a_removed_exporter_does_not_wait_for_its_other_data() {
+    clock::run(async {
+        let rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
+        let outbox = |tenant| format!("inherited-queue/ffffffffffffffff/a.b.gone/logs/{tenant}");
+        create_queue(&rig, &outbox("empty"), 0).await;
+        create_queue(&rig, &outbox("pending"), 1).await;
+        create_queue(&rig, &dead_letters_name("a.b.gone", ""), 1).await;
+
+        sweep_for(&rig, 10).await;
+        let wal = rig.services.wal();
+        let outboxes = wal.queue_names(crate::batch::needs_newest_wal_format);
+        assert_eq!(outboxes, [outbox("pending")]);
+        rig.end().await;
+    });
+}
+
+#[test]
 fn component_stays_while_it_is_configured_or_has_data() {
     clock::run(async {
         let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());

@@ -46,8 +46,8 @@ impl FormatFlag {
             return;
         };
 
-        let result = wal::spawn_blocking(move || wal.require_newest_format(is_present)).await;
         *written = None;
+        let result = wal::spawn_blocking(move || wal.require_newest_format(is_present)).await;
         match result {
             Ok(Ok(())) => *written = Some(is_present),
             // Both happen only during a shutdown.
