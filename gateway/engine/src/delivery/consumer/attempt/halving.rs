@@ -92,8 +92,13 @@ mod tests {
         delivery::{PayloadFormat, record},
     };
 
-    /// A request with a sum of two points for each temporality.
     fn sums(temporalities: &[i32]) -> MergedRequest {
+        let entry = record_of_sums(temporalities);
+        MergedRequest::new(PayloadFormat::Otlp(Signal::Metrics), u64::MAX, &entry).unwrap()
+    }
+
+    /// A record with a sum of two points for each temporality.
+    fn record_of_sums(temporalities: &[i32]) -> wal::Entry {
         let sum = |temporality: &i32| metrics::Metric {
             data: Some(Data::Sum(Sum {
                 data_points: vec![NumberDataPoint::default(); 2],
@@ -115,12 +120,22 @@ mod tests {
         let items = 2 * temporalities.len() as u64;
         let payload = OtlpPayload::plain(Signal::Metrics, items, body.into());
         let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
-        let entry = wal::Entry {
+        wal::Entry {
             position: wal::Position::default(),
             record: record::encode(payload.frame(), items, &metadata, &context),
             replayed: false,
-        };
-        MergedRequest::new(PayloadFormat::Otlp(Signal::Metrics), u64::MAX, &entry).unwrap()
+        }
+    }
+
+    #[test]
+    fn samples_are_read_once_for_all_halvings_unless_a_record_is_added() {
+        let mut request = sums(&[2]);
+        let samples = request.samples();
+        assert_eq!(samples.len(), 2);
+        assert!(std::ptr::eq(samples, request.samples()));
+
+        request.append(&record_of_sums(&[2])).unwrap();
+        assert_eq!(request.samples().len(), 4);
     }
 
     #[test]

@@ -44,13 +44,13 @@ impl RequestSender {
 }
 
 /// Tells the native histograms of a request from its other items.
-pub(super) struct RequestHistograms {
+pub(super) struct RequestHistograms<'a> {
     format: PayloadFormat,
-    samples: Vec<Sample>,
+    samples: &'a [Sample],
 }
 
-impl RequestHistograms {
-    pub(super) fn new(request: &MergedRequest) -> Self {
+impl<'a> RequestHistograms<'a> {
+    pub(super) fn new(request: &'a MergedRequest) -> Self {
         Self {
             format: request.payload_format,
             samples: request.samples(),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     /// Samples by the name of their series, in upper case for a histogram.
-    fn request(names: &str) -> RequestHistograms {
+    fn request(names: &str) -> RequestHistograms<'static> {
         let mut writer = SeriesWriter::new();
         for (time, name) in (0..).zip(names.bytes()) {
             let labels = [0x0a, 3, 0x0a, 1, name.to_ascii_lowercase()];
@@ -135,7 +135,7 @@ mod tests {
             }
         }
         let format = PayloadFormat::Prometheus;
-        let samples = format.samples(&writer.take().0.into());
+        let samples = format.samples(&writer.take().0.into()).leak();
         RequestHistograms { format, samples }
     }
 

@@ -7,9 +7,7 @@
 use std::collections::HashSet;
 
 use super::{halving::SecondHalf, progress::RequestProgress, sub_request::SubRequest};
-use crate::delivery::{
-    consumer::window::merged_request::MergedRequest, payload_format::late_samples,
-};
+use crate::delivery::consumer::window::merged_request::MergedRequest;
 
 /// Makes a rolled-back sub-request pending in smaller parts, without using the halving budget.
 /// Returns false if the general rules apply to it instead.
@@ -30,7 +28,7 @@ pub(super) fn split_without_budget(
     };
 
     let samples = request.samples();
-    let late = late_samples(&samples);
+    let late = request.late_items();
     if samples.is_empty() || items.iter().all(|item| late.contains(item)) {
         return false;
     }

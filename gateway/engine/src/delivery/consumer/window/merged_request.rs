@@ -48,6 +48,9 @@ pub(crate) struct MergedRequest {
     chunks: OnceLock<(u64, Vec<Bytes>)>,
     /// Set if its streams are sent one by one.
     streams: OnceLock<StreamBodies>,
+    /// Each rejected part needs these, so reading them again would take quadratic time.
+    samples: OnceLock<Vec<Sample>>,
+    late_items: OnceLock<HashSet<u64>>,
     /// The hashes of each record's Loki streams, once its body has been read for sending.
     pub(crate) record_streams: OnceLock<Vec<Vec<u64>>>,
     /// A time since the Unix epoch that no log line precedes. Zero if the lines were not read.
@@ -136,6 +139,8 @@ impl MergedRequest {
             has_late_samples: false,
             chunks: OnceLock::new(),
             streams: OnceLock::new(),
+            samples: OnceLock::new(),
+            late_items: OnceLock::new(),
             record_streams: OnceLock::new(),
             lines_from: Duration::ZERO,
         })
@@ -277,7 +282,7 @@ impl MergedRequest {
             return;
         }
         self.ensure_order(progress);
-        let late = late_samples(&self.samples());
+        let late = self.late_items();
         for part in progress.extract_pending(1, |item, _| late.contains(&item)) {
             progress.put_back(part);
         }
@@ -298,6 +303,8 @@ impl MergedRequest {
         self.plain_bytes += next.frame.plain_length;
         self.entries.push((position, next.items));
         self.records.push(next);
+        self.samples.take();
+        self.late_items.take();
         self.record_streams.take();
     }
 
@@ -499,16 +506,24 @@ impl MergedRequest {
 
     /// The samples of the request by item number. Empty if the format has none, or a record is
     /// unreadable.
-    pub(crate) fn samples(&self) -> Vec<Sample> {
+    pub(crate) fn samples(&self) -> &[Sample] {
         if !self.payload_format.has_series() {
-            return Vec::new();
+            return &[];
         }
-        let bodies: Result<Vec<Bytes>, _> = self.records.iter().map(StoredRecord::plain).collect();
-        let bodies = bodies.unwrap_or_default();
-        bodies
-            .iter()
-            .flat_map(|body| self.payload_format.samples(body))
-            .collect()
+        self.samples.get_or_init(|| {
+            let bodies: Result<Vec<Bytes>, _> =
+                self.records.iter().map(StoredRecord::plain).collect();
+            let bodies = bodies.unwrap_or_default();
+            bodies
+                .iter()
+                .flat_map(|body| self.payload_format.samples(body))
+                .collect()
+        })
+    }
+
+    /// The numbers of the samples that are out of order within the request.
+    pub(crate) fn late_items(&self) -> &HashSet<u64> {
+        self.late_items.get_or_init(|| late_samples(self.samples()))
     }
 
     /// Returns the item order of the request's progress, creating it at first use.

@@ -221,7 +221,7 @@ impl ProbeCandidates {
 
 /// The timestamps of a request's samples or lines by item number, as times since the Unix epoch.
 fn item_timestamps(request: &MergedRequest) -> Vec<Option<Duration>> {
-    let samples = request.samples().into_iter();
+    let samples = request.samples().iter();
     let samples = samples.map(|sample| Some(Duration::from_millis(sample.time.max(0) as u64)));
     let lines = line_timestamps(request).into_iter();
     let lines = lines.map(|time| time.map(Duration::from_nanos));
