@@ -106,12 +106,22 @@ impl<const MAX: usize> TenantLabels<MAX> {
 
         let is_idle = |activity: &TenantActivity| now - activity.last_active >= timeout;
         let mut ranking: Vec<_> = tenants.iter_mut().collect();
-        ranking.sort_unstable_by(|(_, left), (_, right)| {
+        let by_rank = |left: &TenantActivity, right: &TenantActivity| {
             is_idle(left)
                 .cmp(&is_idle(right))
                 .then(right.priority().total_cmp(&left.priority()))
                 .then(right.has_label.cmp(&left.has_label))
-        });
+        };
+        // Only the holders need an exact order, and this runs even if every tenant is silent.
+        let mut leading = &mut ranking[..];
+        for limit in [MAX + CANDIDATES_MAX, MAX] {
+            if leading.len() > limit {
+                (leading, ..) =
+                    leading.select_nth_unstable_by(limit, |left, right| by_rank(left.1, right.1));
+            }
+        }
+        leading.sort_unstable_by(|left, right| by_rank(left.1, right.1));
+
         let mut surplus = Vec::new();
         let mut idle_holders = Vec::new();
         for (rank, (tenant, activity)) in ranking.into_iter().enumerate() {

@@ -4,7 +4,10 @@
 
 use std::{
     future::poll_fn,
-    sync::{Arc, Weak, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -24,17 +27,22 @@ pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
-/// The running workers of the process, which its services keep as shared state.
+/// The CPU time of the process's workers, which its services keep as shared state.
 #[derive(Debug, Default)]
-pub struct WorkerClocks(Mutex<Vec<Weak<WorkerClock>>>);
+pub struct WorkerClocks(Arc<CurrentPeriod>);
+
+/// Workers report their own use, so that thousands of idle ones cost nothing.
+#[derive(Debug, Default)]
+struct CurrentPeriod {
+    number: AtomicU64,
+    busiest_nanoseconds: AtomicU64,
+}
 
 impl WorkerClocks {
     /// Returns the most CPU time that one worker has used since the previous call.
     pub fn take_busiest(&self) -> Duration {
-        let clocks = self.0.lock();
-        let running = clocks.iter().filter_map(Weak::upgrade);
-        let used = running.map(|clock| std::mem::take(&mut *clock.recent.lock()));
-        used.max().unwrap_or_default()
+        self.0.number.fetch_add(1, Ordering::Relaxed);
+        Duration::from_nanos(self.0.busiest_nanoseconds.swap(0, Ordering::Relaxed))
     }
 
     /// Counts the CPU time of a worker, also towards the total of its component.
@@ -47,22 +55,19 @@ impl WorkerClocks {
     }
 
     fn start(&self, component_total: SecondsCounter) -> Arc<WorkerClock> {
-        let clock = Arc::new(WorkerClock {
+        Arc::new(WorkerClock {
+            period: self.0.clone(),
             recent: Mutex::default(),
             component_total,
-        });
-        let mut clocks = self.0.lock();
-        if clocks.len() == clocks.capacity() {
-            clocks.retain(|clock| clock.strong_count() > 0);
-        }
-        clocks.push(Arc::downgrade(&clock));
-        clock
+        })
     }
 }
 
 #[derive(Debug)]
 pub(super) struct WorkerClock {
-    recent: Mutex<Duration>,
+    period: Arc<CurrentPeriod>,
+    /// The last period in which it ran, and its CPU time in that period.
+    recent: Mutex<(u64, Duration)>,
     component_total: SecondsCounter,
 }
 
@@ -76,9 +81,20 @@ impl WorkerClock {
         let start = thread_cpu_time();
         let output = work();
         let used = thread_cpu_time().saturating_sub(start);
-        *self.recent.lock() += used;
+        self.add_to_period(used);
         self.component_total.inc_by(used.as_secs_f64());
         output
+    }
+
+    fn add_to_period(&self, used: Duration) {
+        let (last_period, total) = &mut *self.recent.lock();
+        let period = self.period.number.load(Ordering::Relaxed);
+        if std::mem::replace(last_period, period) != period {
+            *total = Duration::ZERO;
+        }
+        *total += used;
+        let busiest = &self.period.busiest_nanoseconds;
+        busiest.fetch_max(total.as_nanos() as u64, Ordering::Relaxed);
     }
 
     fn run<T: 'static>(self: Arc<Self>, mut work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
@@ -117,6 +133,16 @@ mod tests {
         let used = clocks.take_busiest();
         assert!((WORK * 2..WORK * 7).contains(&used), "{used:?}");
         assert_eq!(clocks.take_busiest(), Duration::ZERO);
+    }
+
+    #[test]
+    fn each_period_counts_only_its_own_work() {
+        let clocks = WorkerClocks::default();
+        let worker = clocks.start(SecondsCounter::default());
+        for polls in [3, 1, 0, 2] {
+            (0..polls).for_each(|_| worker.add_to_period(WORK));
+            assert_eq!(clocks.take_busiest(), WORK * polls);
+        }
     }
 
     #[test]
