@@ -41,24 +41,21 @@ impl SecondHalf {
             .then(|| Self::matching(items, |item| time(item) >= times[times.len() / 2]))
     }
 
-    /// Takes the points of OTLP metrics whose type or temporality differs from the first.
-    /// Returns `None` if all have the same.
+    /// Takes the points of OTLP metrics whose type or temporality differs from the first. The items
+    /// must be of one record. Returns `None` if all have the same.
     pub(super) fn by_metric_type(request: &MergedRequest, items: &[u64]) -> Option<Self> {
+        let (record, span) = request.spans_with(items.get(..1)?).next()?;
+        let body = record.plain().unwrap_or_default();
+        let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
         let mut types = Vec::new();
-        for (record, span) in request.spans() {
-            let body = record.plain().unwrap_or_default();
-            let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
-            for metric in scopes.flat_map(|scope| scope.entries()).map(Metric::new) {
-                let is_cumulative =
-                    metric.temporality() == AggregationTemporality::Cumulative as i32;
-                let key = (metric.kind(), is_cumulative);
-                types.extend(metric.points().map(|_| key));
-            }
-            types.resize(span.end as usize, (None, false));
+        for metric in scopes.flat_map(|scope| scope.entries()).map(Metric::new) {
+            let is_cumulative = metric.temporality() == AggregationTemporality::Cumulative as i32;
+            let key = (metric.kind(), is_cumulative);
+            types.extend(metric.points().map(|_| key));
         }
 
-        let is_like_first = |item: u64| types.get(item as usize) == types.get(items[0] as usize);
-        Self::by_key(items, |item| is_like_first(item).into())
+        let type_of = |item: u64| types.get((item - span.start) as usize);
+        Self::by_key(items, |item| (type_of(item) == type_of(items[0])).into())
     }
 
     fn matching(items: &[u64], is_match: impl Fn(u64) -> bool) -> Self {
@@ -144,6 +141,18 @@ mod tests {
         let half = SecondHalf::by_metric_type(&sums(&[1, 2, 1]), &items).unwrap();
         assert_eq!(half.0, [2, 3].into());
         assert!(SecondHalf::by_metric_type(&sums(&[1, 1, 1]), &items).is_none());
+    }
+
+    #[test]
+    fn part_of_a_request_needs_only_its_own_records() {
+        let mut request = sums(&[1, 1]);
+        request.append(&record_of_sums(&[1, 2])).unwrap();
+        request.append(&record_of_sums(&[2])).unwrap();
+
+        let spans = request.spans_with(&[3, 8]).map(|(_, span)| span);
+        assert_eq!(spans.collect::<Vec<_>>(), [0..4, 8..10]);
+        let half = SecondHalf::by_metric_type(&request, &[5, 6, 7]).unwrap();
+        assert_eq!(half.0, [6, 7].into());
     }
 
     #[test]

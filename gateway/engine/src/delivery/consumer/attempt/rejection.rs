@@ -42,7 +42,7 @@ impl RequestSender {
         if self.payload_format.signal() == Signal::Logs
             && rejection.rejected.is_none()
             && let Some(lines) = count_named_lines(&rejection.full_message, sub.items())
-            && self.finds_named_streams(rejection, request)
+            && self.finds_named_streams(rejection, request, &progress.items(&sub.range))
         {
             let mut named = progress.clone();
             let mut stored = sub.clone();
@@ -76,12 +76,18 @@ impl RequestSender {
         progress.reject_some(&sub, rejected, reason, message, is_capped);
     }
 
-    fn finds_named_streams(&self, rejection: &Rejection, request: &MergedRequest) -> bool {
+    fn finds_named_streams(
+        &self,
+        rejection: &Rejection,
+        request: &MergedRequest,
+        sent: &[u64],
+    ) -> bool {
         let rules = RejectionRules::read(self.payload_format, &rejection.full_message);
         if self.payload_format == PayloadFormat::Loki || rules.is_empty() {
             return true;
         }
-        let bodies: Result<Vec<_>, _> = request.spans().map(|(record, _)| record.plain()).collect();
+        let records = request.spans_with(sent);
+        let bodies: Result<Vec<_>, _> = records.map(|(record, _)| record.plain()).collect();
         bodies.is_ok_and(|bodies| rules.finds_every_stream(&bodies))
     }
 
@@ -189,10 +195,11 @@ impl RequestSender {
     ) -> bool {
         let errors = split_by_reason(self.payload_format.signal(), &rejection.full_message);
         let is_single = errors.len() == 1;
+        let sent = progress.items(&sub.range);
         let mut is_explained = true;
 
         for (reason, text) in errors {
-            let named = request.named(&text);
+            let named = request.named(&text, &sent);
             if !named.is_empty() {
                 request.ensure_order(progress);
             }

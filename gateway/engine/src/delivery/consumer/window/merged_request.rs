@@ -381,11 +381,8 @@ impl MergedRequest {
             return Ok(streams.select(self.payload_format, items));
         }
         let mut bodies = Vec::new();
-        for (record, span) in self.spans() {
+        for (record, span) in self.spans_with(items) {
             let own = items_within(items, &span);
-            if own.is_empty() {
-                continue;
-            }
             let plain = record.plain()?;
             let is_wanted = |item| own.binary_search(&(span.start + item)).is_ok();
             bodies.push(if own.len() as u64 == record.items {
@@ -487,14 +484,14 @@ impl MergedRequest {
         ItemOrder::new(self.records.iter().flat_map(runs))
     }
 
-    /// The items that an error message identifies.
-    pub(crate) fn named(&self, message: &str) -> HashSet<u64> {
+    /// The items that an error message identifies in the records of these ascending items.
+    pub(crate) fn named(&self, message: &str, sent: &[u64]) -> HashSet<u64> {
         let rules = RejectionRules::read(self.payload_format, message);
         let mut named = HashSet::new();
         if rules.is_empty() {
             return named;
         }
-        for (record, span) in self.spans() {
+        for (record, span) in self.spans_with(sent) {
             let Ok(plain) = record.plain() else { continue };
             let items = rules
                 .matching_items(self.payload_format, &plain)
@@ -626,6 +623,16 @@ impl MergedRequest {
             start = span.end;
             (record, span)
         })
+    }
+
+    /// The records that hold any of these ascending items. Reading all records for each part of a
+    /// request would take quadratic time.
+    pub(crate) fn spans_with(
+        &self,
+        items: &[u64],
+    ) -> impl Iterator<Item = (&StoredRecord, Range<u64>)> {
+        self.spans()
+            .filter(move |(_, span)| !items_within(items, span).is_empty())
     }
 
     /// The position of the first record.
