@@ -43,6 +43,19 @@ def render_config(scenario, port, url):
     return json.dumps(config, indent=1)
 
 
+def wait_for_two_flushes(sink):
+    """The Collector's first flush of a series is zero, and a flush can arrive long after it began."""
+    start, earlier = time.time_ns(), len(sink.requests)
+
+    def is_done():
+        times = (re.findall(rb'"timeUnixNano":"(\d+)"', one.body) for one in sink.requests[earlier:])
+        flushes = sum(max(map(int, found), default=0) > start for found in times)
+        # Without new data, a connector may not flush again.
+        return flushes >= 2 or time.time_ns() > start + 3e9
+
+    wait_until(is_done, "two flushes")
+
+
 def collect_output(testbed, is_corten, scenario, requests):
     """Returns the items that a program outputs for the requests. Both programs drain their queues before exiting."""
     sink, port, config = testbed.backend(), free_port(), testbed.directory / "config.yaml"
@@ -60,9 +73,7 @@ def collect_output(testbed, is_corten, scenario, requests):
         if response.status_code != 200:
             refused[f"request {number}"] = {"refused": response.content.decode(errors="replace")}
     if scenario.is_connector and scenario.streams:
-        # The first flush may have begun before the last request. Without new data, a connector may not flush again.
-        wanted, deadline = len(sink.requests) + 2, time.monotonic() + 3
-        wait_until(lambda: len(sink.requests) >= wanted or time.monotonic() > deadline, "two flushes", interval=0.02)
+        wait_for_two_flushes(sink)
     process.stop(30)
     return refused | gather(scenario, [json.loads(one.body.decode(errors="replace")) for one in sink.requests])
 
