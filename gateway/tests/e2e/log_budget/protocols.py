@@ -1,11 +1,13 @@
 """Encodes and decodes the log requests of Loki and OTLP."""
 
+import contextlib
 import struct
 from collections.abc import Iterator
+from http.client import HTTPConnection
 
 from cramjam import snappy
 
-from e2e.harness import http, wire
+from e2e.harness import wire
 
 PATHS = {"loki": "/loki/api/v1/push", "otlp": "/v1/logs"}
 
@@ -58,5 +60,7 @@ def decode_lines(path: str, body: bytes) -> list[str]:
 
 
 def post(port: int, path: str, body: bytes, headers: dict[str, str]) -> int:
-    headers = {"Content-Type": "application/x-protobuf", **headers}
-    return http(f"http://127.0.0.1:{port}{path}", body, headers=headers, check=False).status_code
+    """The harness's client takes three times the CPU, with which a flood saturates the process and stalls its backend."""
+    with contextlib.closing(HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request("POST", path, body, {"Content-Type": "application/x-protobuf", **headers})
+        return connection.getresponse().status
