@@ -121,8 +121,9 @@ async fn pulled_data_belongs_to_the_default_tenant() {
 async fn prometheus_scrape_of_large_responses() {
     let target = |id| format!(r#"{{__address__ = "SERVER", id = "{id}"}},"#);
     let targets: String = (0..4).map(target).collect();
+    // An unoptimised build needs several seconds to fill a large budget.
     let arguments =
-        format!("targets = [{targets}]\nscrape_interval = \"2s\"\nscrape_timeout = \"2s\"");
+        format!("targets = [{targets}]\nscrape_interval = \"15s\"\nscrape_timeout = \"15s\"");
     let pipeline = forwarding("prometheus.scrape", &arguments, PROMETHEUS);
     let value = incompressible();
     let lines: Vec<_> = (0..16 * budget_mib())
