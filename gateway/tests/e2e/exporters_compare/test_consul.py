@@ -50,7 +50,8 @@ def value(text: str) -> str:
 MEMBERS = [{"Name": "one", "Status": 1, "Tags": {"dc": "here"}}, {"Name": "two", "Status": 4, "Tags": {"dc": "here"}}]
 RESPONSES = {
     "/v1/status/peers": ["10.0.0.1:8300", "10.0.0.2:8300"],
-    "/v1/status/leader": "10.0.0.1:8300",
+    # The mock sends a string as it is.
+    "/v1/status/leader": json.dumps("10.0.0.1:8300"),
     "/v1/catalog/nodes": [{"Node": "one"}, {"Node": "two"}],
     "/v1/agent/members": MEMBERS,
     "/v1/catalog/services": {"web": ["a", "b"], "db": [], "consul": []},
