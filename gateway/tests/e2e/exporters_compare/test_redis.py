@@ -4,10 +4,10 @@ import socket
 import time
 
 from e2e.exporters_compare.exporters import (
-    assert_same,
     start_builtin,
     start_upstream,
     upstream_suite,
+    wait_until_same,
 )
 from e2e.harness import Tool, free_ports, wait_until
 
@@ -92,4 +92,5 @@ def test_redis_matches_upstream(testbed):
     for port in (primary, replica):
         address = f"redis://127.0.0.1:{port}"
         ours = start_builtin(testbed, "redis", {"redis_addr": address, **ARGUMENTS})
-        assert_same(ours, start_upstream(testbed, UPSTREAM.path, f"--redis.addr={address}", *FLAGS), KNOWN)
+        # The replica's lag alternates between 0 and 1 within a second.
+        wait_until_same(ours, start_upstream(testbed, UPSTREAM.path, f"--redis.addr={address}", *FLAGS), KNOWN)
