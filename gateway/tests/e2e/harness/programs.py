@@ -14,7 +14,7 @@ CORTEX = Tool.go("go/cortex", "github.com/cortexproject/cortex@v1.21.1", "./cmd/
 # The Jaeger of conda-forge is too old to receive OTLP.
 JAEGER = Tool.go("go/jaeger", "github.com/jaegertracing/jaeger@v1.42.0", "./cmd/all-in-one")
 KAFKA = Tool.maven("kafka-jars", E2E / "kafka/pom.xml")
-KUBERNETES = Tool.conda("kubernetes", "etcd", "kubernetes-client", "kubernetes-helm", "kubernetes-server")
+KUBERNETES = Tool.conda("kubernetes", "etcd", "kubernetes-client=1.34", "kubernetes-helm", "kubernetes-server=1.34")
 NODE_EXPORTER = Tool.go("go/node_exporter", "github.com/prometheus/node_exporter@v1.10.2", ".", OPTIMISED_GO)
 # Optimised, because some suites measure its CPU time.
 PROMETHEUS_3 = Tool.go(
