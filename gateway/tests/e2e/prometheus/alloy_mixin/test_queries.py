@@ -1,8 +1,8 @@
 """Prometheus stores the series that Alloy's mixin queries, which names.tsv lists.
 
 The alloy-mixin suite also runs every dashboard query of the mixin, and makes each of its alerts fire.
-`MIXIN=DIR` is Alloy's directory operations/alloy-mixin/rendered. `ARGS=--pending-period=30s` replaces the alerts' `for`
-of up to 15 minutes.
+`MIXIN=DIR` is Alloy's directory operations/alloy-mixin/rendered, at the commit that names.tsv gives.
+`ARGS=--pending-period=30s` replaces the alerts' `for` of up to 15 minutes.
 """
 
 import argparse
